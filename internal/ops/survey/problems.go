@@ -190,7 +190,7 @@ func (a *Assessment) checkCommits() *Problem {
 	case len(down) > spare:
 		p.Title = "the quorum is lost, as far as can be seen from here"
 		p.Advice = fmt.Sprintf("Start %s; at least %d must return. If they run already, repair the network to them. "+
-			"Leave the other members running, and do not force a new cluster.", list(down), len(down)-spare)
+			"Leave the other members running. Force a new cluster only if too few can ever return.", list(down), len(down)-spare)
 	case len(failed) > spare:
 		p.Title = "the quorum is lost"
 		p.Advice = fmt.Sprintf("Repair %s; at least %d must return.", list(failed), len(failed)-spare)
