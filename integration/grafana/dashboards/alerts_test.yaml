@@ -64,6 +64,17 @@ tests:
       - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDiverged", job="etcd", member="c"}'}]}
       - {eval_time: 7m, expr: *firing}
 
+  - name: an unfit member fires one alert, and one that is overruled at once does not
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_data_check_unfit{job="etcd", instance="a", local="a", member="c"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_check_unfit{job="etcd", instance="b", local="b", member="c"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_check_unfit{job="healthy", instance="a", local="a", member="c"}', values: 0 1 0x4}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberUnfit", job="etcd", member="c"}'}]}
+      - {eval_time: 7m, expr: *firing}
+
   - name: a lasting difference between databases fires the alert, and a brief one does not
     interval: 1m
     input_series:
