@@ -92,6 +92,13 @@ func TestTracesAreEqualAcrossLeaderKillAndShowTheElection(t *testing.T) {
 	before, err := leader.Status(t.Context())
 	c.check(err)
 
+	// On a slow machine the first appends may bypass the order.
+	ordered := regexp.MustCompile(fmt.Sprintf(`%x -> \w+ +MsgApp +term %d `, before.Leader, before.RaftTerm))
+	poll.Until(t, "both traces show an append of the leader", func() bool {
+		c.write(1, leader)
+		return ordered.MatchString(c.trace(survivors[0])) && ordered.MatchString(c.trace(survivors[1]))
+	})
+
 	leader.Kill()
 	c.write(3, survivors...)
 	after, err := survivors[0].Status(t.Context())
