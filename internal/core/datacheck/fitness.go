@@ -193,7 +193,9 @@ func (c *Checker) judgeHistory(local *Local) {
 // voter whose divergence is overruled. It may have got that data from the voter's snapshot.
 func (c *Checker) sharesOverruledData(index uint64) bool {
 	return slices.ContainsFunc(c.members, func(m *member) bool {
-		return m != c.self && m.voter && m.section.overruled && m.data == Equal && m.comparedAt >= index
+		otherVoter := m != c.self && m.voter
+		sameData := m.data == Equal && m.comparedAt >= index
+		return otherVoter && m.section.overruled && sameData
 	})
 }
 

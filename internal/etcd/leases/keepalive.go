@@ -118,7 +118,8 @@ func (s *KeepAliveStream) Recv() (*pb.LeaseKeepAliveRequest, error) {
 		}
 
 		if s.err == nil && s.ttls[0] == mustWait {
-			if s.err = s.postpone(); s.err == nil {
+			s.err = s.postpone()
+			if s.err == nil {
 				continue
 			}
 		}

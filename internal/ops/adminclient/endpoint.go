@@ -22,7 +22,10 @@ func (c *Client) setEndpoints(cfg Config) error {
 
 		if hasUsers && scheme != "unix" {
 			u, err := url.Parse(endpoint)
-			if !valid || err != nil || (mayHaveUser(given) && given != endpoint) || mayHaveUser(WithoutUser(endpoint)) {
+			malformed := !valid || err != nil
+			userWithoutScheme := mayHaveUser(given) && given != endpoint
+			userRemains := mayHaveUser(WithoutUser(endpoint))
+			if malformed || userWithoutScheme || userRemains {
 				return fmt.Errorf("invalid endpoint number %d, which is not shown because it may contain a password: "+
 					"use http://host:port or https://host:port, and --user to log in to etcd", i+1)
 			}

@@ -29,7 +29,8 @@ func (s *DVStore) Remember(records []DVDamaged) {
 			damaged.want = 0
 		}
 
-		if damaged.key = s.restoreHash(stored.key, damaged); damaged.key != nil {
+		damaged.key = s.restoreHash(stored.key, damaged)
+		if damaged.key != nil {
 			s.noteDamage(damaged)
 		}
 	}
