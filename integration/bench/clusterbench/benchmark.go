@@ -1,10 +1,12 @@
 package clusterbench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
@@ -272,4 +274,22 @@ func inParallel[T any](n int, f func(i int) T) []T {
 	}
 	wg.Wait()
 	return results
+}
+
+// shareWork calls f for each index below n, from concurrent workers that are numbered from 0. A worker
+// stops at its first error, and shareWork returns one of those errors.
+func shareWork(workers, n int, f func(i, worker int) error) error {
+	var begun atomic.Int64
+	errs := inParallel(workers, func(worker int) error {
+		for {
+			i := int(begun.Add(1)) - 1
+			if i >= n {
+				return nil
+			}
+			if err := f(i, worker); err != nil {
+				return err
+			}
+		}
+	})
+	return cmp.Or(errs...)
 }

@@ -2,13 +2,11 @@ package clusterbench
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"runtime"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/procfs"
@@ -145,22 +143,13 @@ func (l costLoad) sendThrough(
 	}
 
 	latencies := make(measure.Values, l.requests)
-	var begun atomic.Int64
-	errs := inParallel(l.clients, func(client int) error {
-		for {
-			i := int(begun.Add(1)) - 1
-			if i >= l.requests {
-				return nil
-			}
-
-			begin := time.Now()
-			if err := request(ctx, i, client); err != nil {
-				return err
-			}
-			latencies[i] = measure.Millis(time.Since(begin))
-		}
+	err := shareWork(l.clients, l.requests, func(i, client int) error {
+		begin := time.Now()
+		err := request(ctx, i, client)
+		latencies[i] = measure.Millis(time.Since(begin))
+		return err
 	})
-	return latencies, cmp.Or(errs...)
+	return latencies, err
 }
 
 // awaitEffects checks that every member and every watcher has exactly one revision after first for each put.
