@@ -1,6 +1,6 @@
 // Package clusterbench compares stock etcd with etcd-dv on clusters of real processes.
 //
-// Every benchmark is a preset of one of two runners. The steady runner (runner_steady.go) measures a
+// Most benchmarks are presets of one of two runners. The steady runner (runner_steady.go) measures a
 // cluster under a constant load:
 //
 //   - [RunCost] compares CPU time, throughput and memory with a budget.
@@ -14,8 +14,11 @@
 //   - [RunQuiet] counts leader changes while other processes compete for the CPUs.
 //   - [RunAttack] measures writes while a malicious member campaigns continuously.
 //
-// [RunTrial] uses neither runner. It plays the timeline of a scenario on a single real cluster.
-// Neither does an [ExistingBenchmark], which measures a cluster that is already running.
+// These use neither runner:
+//
+//   - [RunLarge] times single operations that are large or rare, such as a restart with a million keys.
+//   - [RunTrial] plays the timeline of a scenario on a single real cluster.
+//   - An [ExistingBenchmark] measures a cluster that is already running.
 //
 // The loads come from package load, and the faults from the catalog in package nemesis.
 //

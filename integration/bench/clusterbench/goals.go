@@ -77,6 +77,22 @@ var latencyGoals = map[string]measure.Numbers{
 // round-trip time of DefaultDisk.
 const minDiskRate = 1.3
 
+// minLargeTurns is the least number of ratios whose median excludes the best and the worst of them.
+const minLargeTurns = 3
+
+// LargeLimit returns the upper bound on the duration of a row of RunLarge, as a multiple of stock etcd's.
+func LargeLimit(row string) float64 {
+	switch row {
+	case "replace":
+		return 0.6
+	case "restart":
+		return 0.75
+	case "burst": // On loopback, the CPU is the limit.
+		return 1.3
+	}
+	return 1.1
+}
+
 // ErrMissed is returned when a goal is missed.
 var ErrMissed = errors.New("performance goal missed")
 
@@ -99,6 +115,8 @@ func Check(r measure.Result) error {
 		v.checkDisk()
 	case "failover":
 		v.checkFailover()
+	case "large":
+		v.checkLarge()
 	case "latency":
 		v.checkLatency()
 	case "links":
@@ -153,16 +171,16 @@ func (v *verdict) hasSidecars() bool {
 }
 
 // hasEnoughTurns reports whether the intervals can be judged. If not, it records that as a miss.
-func (v *verdict) hasEnoughTurns() bool {
-	if v.Pairs < minCostTurns {
-		v.missf("%d turns are too few to judge: use at least %d over all pairs", v.Pairs, minCostTurns)
+func (v *verdict) hasEnoughTurns(least int) bool {
+	if v.Pairs < least {
+		v.missf("%d turns are too few to judge: use at least %d over all pairs", v.Pairs, least)
 		return false
 	}
 	return true
 }
 
 func (v *verdict) checkCost() {
-	if !v.hasEnoughTurns() {
+	if !v.hasEnoughTurns(minCostTurns) {
 		return
 	}
 
@@ -195,7 +213,7 @@ func (v *verdict) checkCostRatio(metric string, limit float64) {
 	case !reaches:
 		v.missf(miss, metric, ratio, want, limit)
 	case !isClose:
-		v.missf(miss+": the result is too noisy, so use an idle machine or more pairs", metric, ratio, want, limit)
+		v.missf(miss+": the result is too noisy, so use an idle machine or more pairs or turns", metric, ratio, want, limit)
 	}
 }
 
@@ -285,8 +303,15 @@ func (v *verdict) checkRequestFailover(request string) {
 	v.atMost("failed", 0)
 }
 
+func (v *verdict) checkLarge() {
+	if v.hasEnoughTurns(minLargeTurns) {
+		v.checkCostRatio(largeDuration, LargeLimit(v.Name))
+	}
+	v.atMost("failed", v.Base["failed"])
+}
+
 func (v *verdict) checkLatency() {
-	if !v.hasEnoughTurns() {
+	if !v.hasEnoughTurns(minCostTurns) {
 		return
 	}
 

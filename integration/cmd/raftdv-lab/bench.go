@@ -39,6 +39,7 @@ printed otherwise. See docs/operators/performance.md for the method and its limi
 		newBenchTransportCmd(),
 		newBenchRaftCmd(),
 		newBenchCostCmd(),
+		newBenchLargeCmd(),
 		newBenchDiskCmd(),
 		newBenchLatencyCmd(),
 		newBenchDeliveryCmd(),

@@ -28,6 +28,8 @@ the CPU time of all members per operation. The benchmarks also have these result
 - cost and disk: "operations", "ops_per_s", the whole idle cluster's "packets_per_s",
   "route_changes", the leader's new WAL "segments", and the average member's
   "idle_cpu_percent" and "rss_mib".
+- large: the operation's "duration_ms", and for a burst the slowest small put
+  ("small_put_ms") and the puts that "failed".
 - latency: the medians of writes, their watch events and reads ("write_p50_ms",
   "event_p50_ms", "read_p50_ms"), "write_p99_ms", and the CPU time of all members per write
   ("write_cpu_us").
