@@ -93,7 +93,7 @@ endif
 	@echo "The first run downloads a virtual machine, which needs 1 GB of free space but no root."
 	@go run -C integration ./rig/vm/run -cflags >/dev/null
 
-measure: ## Rewrite the published tables and plots; needs root and 40 idle minutes
+measure: ## Rewrite the published tables and plots; needs root and 50 idle minutes
 	go run -C integration ./release/measure -commit=$(COMMIT) -only=$(ONLY)
 
 clean: ## Remove bin and .build

@@ -32,6 +32,11 @@ var everything = scope{
 		plots: map[string]string{failoverPlot: "failover.svg.tmpl"},
 	},
 	{
+		name:  "large",
+		steps: []string{"large"},
+		pages: map[string][]string{performancePage: {"large"}},
+	},
+	{
 		name:  "partitions",
 		steps: []string{"partitions"},
 		pages: map[string][]string{performancePage: {"partitions"}},

@@ -32,10 +32,11 @@ const (
 var templateFiles embed.FS
 
 var functions = template.FuncMap{
-	"whole":    whole,
-	"tenths":   func(x float64) string { return fmt.Sprintf("%.1f", x) },
-	"costRows": clusterbench.CostRows,
-	"bars":     bars,
+	"whole":      whole,
+	"tenths":     func(x float64) string { return fmt.Sprintf("%.1f", x) },
+	"costRows":   clusterbench.CostRows,
+	"largeLimit": clusterbench.LargeLimit,
+	"bars":       bars,
 }
 
 // With missingkey=error, a metric that was not measured cannot be published as zero.

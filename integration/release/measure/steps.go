@@ -37,8 +37,8 @@ type step struct {
 	plot []string
 }
 
-// steps must take at most 40 minutes on two cores. Steps that share a table are adjacent, because the speed of a
-// machine drifts. The benchmarks cost and latency always use TLS.
+// steps must take at most 50 minutes on two cores. Steps that share a table are adjacent, because the speed of a
+// machine drifts. The benchmarks cost, large and latency always use TLS.
 var steps = []step{
 	// Other work on the machine's host changes the latency of a whole turn. Many short turns put the two systems
 	// closer together in time, and keep a few disturbed turns out of the interval.
@@ -53,6 +53,10 @@ var steps = []step{
 	{name: "cost", args: "bench cost"},
 	{name: "cost-tuned", args: "bench cost --rows=idle,puts-100k --pairs=2 --turns=3", baseline: tunedTimers},
 	{name: "quiet-tuned", args: "bench quiet --peer-tls --throttle=20 --duration=30s", baseline: tunedTimers},
+	{
+		name: "large",
+		args: "bench large --rows=range,pages,restart,replace,catch-up,watch-all,renew,burst,burst-10ms,burst-50ms",
+	},
 	{
 		name: "partitions",
 		args: "bench partition --peer-tls --trials=1 --scenario=leader-follower,quorum-loss,constrained",
