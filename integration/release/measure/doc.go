@@ -1,5 +1,5 @@
 // Measure runs the benchmarks whose results are published, and rewrites the tables and plots of the documentation.
-// Run it with "make measure", as root and on an idle machine with 8 GB of memory.
+// Run it with "make measure", as root and on an idle machine with 12 GB of memory.
 //
 // A table replaces the text between the lines "<!-- measure:NAME -->" and "<!-- /measure -->" of a page. A result that
 // misses its goal is published like any other. Nothing is published if a measurement has failed or was skipped.
