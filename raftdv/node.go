@@ -88,8 +88,8 @@ func (e *RollbackError) Error() string { return (*transport.RollbackError)(e).Er
 // must be given the same peers in the same order, and each needs a URL in cfg.Network.Peers. A member
 // that joins an existing cluster must use [RestartNode] instead, or its log conflicts with the cluster's.
 //
-// A Node limits c.MaxInflightBytes to 6 MiB, or to c.MaxSizePerMsg if that is larger, because the
-// network queues 8 MiB for one peer. Followers catch up more slowly if c.MaxSizePerMsg exceeds 2 MiB.
+// A Node limits c.MaxInflightBytes to 64 MiB, or to 6 MiB with cfg.OrderedDelivery, but not below
+// c.MaxSizePerMsg. Followers catch up more slowly if c.MaxSizePerMsg exceeds 2 MiB.
 //
 // StartNode returns an error if a setting is invalid or unsupported, if cfg.Dir is in use or
 // belongs to another member, if the member has lost its log, or if it cannot listen.
@@ -153,7 +153,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	// A leader that is no longer a voter would answer reads alone if one voter remains.
 	c.StepDownOnRemoval = true
 	c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)
-	engine.LimitInflight(&c)
+	engine.Options{Ordered: n.cfg.OrderedDelivery}.LimitInflight(&c)
 	c.Logger = raftlog.NewLimiter(n.logger).Wrap(c.Logger)
 	if !n.cfg.DisableRetry {
 		n.limit = uncommittedLimit{max: c.MaxUncommittedEntriesSize, logger: c.Logger}

@@ -248,15 +248,23 @@ func (c *sendConn) tick(now, since int64) {
 	}
 }
 
+// ticketTimeout returns how long the connection may make no progress. c.mu must be held.
+func (c *sendConn) ticketTimeout() time.Duration {
+	if c.p.cfg.Bulk {
+		return c.p.cfg.TicketTimeout + bulkRTTs*c.windows.base
+	}
+	return c.p.cfg.TicketTimeout
+}
+
 // overdue returns an error if written frames have timed out or a write is blocked, in which case
 // the connection must be closed. The timeouts are measured from the last progress, because a single
 // write or frame can take long on a slow link.
 func (c *sendConn) overdue(now int64) error {
-	timeout := c.p.cfg.TicketTimeout
 	busy := c.writeStart.Load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	timeout := c.ticketTimeout()
 	before := fabric.ExpiryCutoff(now, c.progressAt, timeout)
 	for i := range c.lanes {
 		if c.lanes[i].overdue(before) {
@@ -294,7 +302,7 @@ func (c *sendConn) expireSome(lane fabric.Lane, now int64) (lost []fabric.Resolu
 		return nil
 	}
 
-	timeout := c.p.cfg.TicketTimeout
+	timeout := c.ticketTimeout()
 	before := fabric.ExpiryCutoff(now, c.progressAt, timeout-timeout/expiryMarginDivisor)
 	for len(lost) < resolveBatch {
 		e, ok := c.lanes[lane].expire(before)

@@ -36,6 +36,10 @@ type windowState struct {
 // setWindows sets the windows of the append and bulk lanes to Queue.Window >> shift, but not below
 // windowFloor.
 func (c *sendConn) setWindows(shift int) {
+	if c.p.cfg.Bulk {
+		return
+	}
+
 	c.windows.shift = min(max(shift, 0), maxShift)
 	for lane, floor := range windowFloor {
 		l := &c.lanes[lane]

@@ -24,7 +24,7 @@ type Queue struct {
 	// frames stay in the queue, where more urgent lanes can overtake them. On a slow link, the
 	// append and bulk lanes use a smaller window, as the package documentation explains. The
 	// defaults are 512 KiB for the control lane and 4 MiB for the other lanes. Window is capped at
-	// half of Bytes.
+	// half of Bytes, except with Config.Bulk.
 	Window int
 }
 
@@ -56,6 +56,10 @@ type Config struct {
 	// reserves a share of the network, and works only on Linux. Without such a share, other traffic
 	// would take the room that the port leaves.
 	ShortQueue bool
+	// Bulk declares that the connections carry nothing urgent. Their windows then do not shrink to keep queues
+	// short, and may be as large as Queue.Bytes. TicketTimeout is extended by four round trips, so that it can
+	// be short.
+	Bulk bool
 	// Ticks, if not nil, replaces the port's timer for keep-alives and timeouts, so that a program needs
 	// only one. It must deliver at least one tick per KeepAlive, and four per timeout.
 	Ticks <-chan time.Time
@@ -119,6 +123,9 @@ const (
 	// still has some time to be acknowledged.
 	expiryMarginDivisor = 4
 	minTick             = time.Millisecond
+	// bulkRTTs is the number of round trips by which Config.Bulk extends TicketTimeout. TCP's slow start may
+	// need two for the first fragment.
+	bulkRTTs = 4
 )
 
 func (c Config) withDefaults() Config {
@@ -131,7 +138,9 @@ func (c Config) withDefaults() Config {
 		q.Bytes = cmp.Or(q.Bytes, d.Bytes)
 		q.Frames = cmp.Or(q.Frames, d.Frames)
 		q.Window = cmp.Or(q.Window, d.Window)
-		q.Window = min(q.Window, max(q.Bytes/2, 1))
+		if !c.Bulk {
+			q.Window = min(q.Window, max(q.Bytes/2, 1))
+		}
 	}
 
 	c.MaxFrame = cmp.Or(c.MaxFrame, defaultMaxFrame)

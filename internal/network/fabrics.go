@@ -26,6 +26,12 @@ const (
 	// On a slow link, a longer queue would only deliver stale data.
 	streamQueueBytes = 8 << 20
 
+	// bulkAckTimeout is how long the fabric of Links.Bulk may make no progress, in addition to a few round trips.
+	// It allows for one retransmission timeout of TCP, and is well below the default election timeout.
+	bulkAckTimeout = 500 * time.Millisecond
+	// bulkKeepAlive is its interval of keep-alives. They only have to prevent the read timeouts.
+	bulkKeepAlive = 2 * time.Second
+
 	// rowInterval is the longest delay before a row reaches the peers that Publish did not name.
 	rowInterval = time.Second
 
@@ -56,6 +62,17 @@ type Fabric struct {
 // Fabrics returns the member's fabrics in order of preference. The stream fabric is always among
 // them. The relay and bulk fabrics follow, if they exist. The result must not be modified.
 func (l *Links) Fabrics() []*Fabric { return l.fabrics }
+
+// Bulk returns a fabric for large frames that the program can send again on their route, or nil. It has a TCP
+// connection of its own to each directly connected peer that offers one, and gives that up soon after it has
+// stalled. It exists with LinksConfig.Bulk, if Config.Fabrics lists the stream and there is no Config.Priority.
+// Its handler's Link method must not pass changes to the router.
+func (l *Links) Bulk() *Fabric {
+	if l.cfg.Priority != 0 {
+		return nil
+	}
+	return l.bulk
+}
 
 // RouterPorts describes the fabrics for reach.Config.Ports. The router does not know the bulk fabric;
 // see [Peer.BulkFabric].
@@ -101,6 +118,9 @@ func (l *Links) openFabrics() error {
 			setting := cmp.Or(l.server.SettingNames["Priority"], "Priority")
 			return fmt.Errorf("%s: cannot set the socket priority %d: %w", setting, l.cfg.Priority, err)
 		}
+	}
+	wantsBulk := l.program.Bulk && slices.Contains(l.cfg.Fabrics, FabricStream)
+	if l.cfg.Priority != 0 || wantsBulk {
 		names = append(names, FabricBulk)
 	}
 
@@ -157,6 +177,13 @@ func (l *Links) openStream(f *Fabric, h *linkHandler) error {
 	if f.Name != FabricRelay && l.program.HasFallback {
 		cfg.TicketTimeout = max(cfg.TicketTimeout, l.server.ReadTimeout)
 		cfg.IdleTimeout = max(DefaultReadTimeout, l.server.ReadTimeout)
+	}
+
+	if f.Name == FabricBulk && l.cfg.Priority == 0 {
+		cfg.Bulk = true
+		cfg.Queues[fabric.LaneAppend].Window = streamQueueBytes
+		cfg.TicketTimeout = bulkAckTimeout
+		cfg.KeepAlive = bulkKeepAlive
 	}
 
 	port, err := stream.New(cfg, h)
@@ -267,6 +294,9 @@ func (h *linkHandler) Link(id fabric.MemberID, state fabric.LinkState) {
 	newReason := p.setDownReason(h.fabric, state.Err)
 	if h.fabric == h.links.bulk {
 		p.bulkUp.Store(state.Up)
+		if h.fabric == h.links.Bulk() {
+			h.Handler.Link(id, state)
+		}
 		return
 	}
 

@@ -41,9 +41,11 @@ type LinksConfig struct {
 	// Membership decides about members that are not peers. By default they are refused.
 	Membership bootstrap.Membership
 	// HasFallback means that the program has another way to reach its peers, so that NewLinks
-	// succeeds even if none of Config.Fabrics can be opened. Control and bulk streams then wait for acks
+	// succeeds even if none of Config.Fabrics can be opened. Direct streams then wait for acks
 	// for at least Server.ReadTimeout, so that the fallback needs no standing connections.
 	HasFallback bool
+	// Bulk asks for the fabric that [Links.Bulk] returns.
+	Bulk bool
 	// Checked is called after each periodic check of the peers, at least four times a second.
 	Checked func()
 }
@@ -63,7 +65,7 @@ type Links struct {
 	stream  *Fabric
 	udp     *Fabric // nil unless it is open
 	relay   *Fabric // nil if relays are disabled
-	bulk    *Fabric // nil without Config.Priority; otherwise the last of fabrics
+	bulk    *Fabric // nil without Config.Priority or LinksConfig.Bulk; otherwise the last of fabrics
 
 	// ticker paces the monitor, the stream ports and the program.
 	ticker *timing.Ticker

@@ -155,6 +155,10 @@ func (p *Peer) Activity(route int, origin time.Time) reach.Activity {
 		Route:          route,
 		StreamBacksOff: p.outage.streamBacksOff(p.links.stream.stream.LastAck(p.id)),
 	}
+	if bulk := p.links.Bulk(); bulk != nil {
+		a.Heard = routerTime(origin, bulk.stream.LastHeard(p.id))
+	}
+
 	for i, f := range p.links.routable() {
 		reporter, ok := f.Port.(fabric.ContactReporter)
 		if !ok {

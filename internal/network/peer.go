@@ -173,14 +173,13 @@ func (p *Peer) ClockLead() time.Duration { return p.links.stream.stream.ClockLea
 // if the peer has that too. It does so even while that link is down, because congestion is the likely
 // cause, and the frame would then fill the share of the network that the priority reserves.
 func (p *Peer) BulkFabric(chosen *Fabric) *Fabric {
-	bulk := p.links.bulk
-	if bulk == nil || chosen == nil {
+	if p.links.cfg.Priority == 0 || chosen == nil {
 		return chosen
 	}
 
 	isMarked := chosen.Name == FabricUDP || chosen.Name == FabricStream
 	if isMarked && p.control.WantsBulk() {
-		return bulk
+		return p.links.bulk
 	}
 	return chosen
 }

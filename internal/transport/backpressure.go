@@ -18,7 +18,8 @@ import (
 //  2. The sending port queues frames up to a limit per lane, which package mesh sets for the stream
 //     fabric. It then rejects them with fabric.ErrNoCredit.
 //  3. The sender passes rejected frames to the engine (sender.refused), and the receiver does the
-//     same for frames that were not acknowledged in time (receiver.Resolve).
+//     same for frames that were not acknowledged in time (receiver.Resolve). The engine queues
+//     large appends itself, so that a port rarely has to reject one.
 //  4. The engine decides which losses raft must learn of, and an unreachableReporter calls
 //     Raft.ReportUnreachable. The leader then probes the follower instead of streaming to it.
 //

@@ -66,6 +66,9 @@ func (t *Transport) engineConfig() engine.Config {
 	cfg.Abandoned = t.cfg.Abandoned
 	cfg.Fallback = t.cfg.SendByProgram != nil
 	cfg.DropTransferRequests = t.cfg.DropTransferRequests
+	if bulk := t.links.Bulk(); bulk != nil {
+		cfg.BulkPort = bulk.Index
+	}
 	if cfg.Elections != nil {
 		cfg.Elections.Uniform = t.excludesStock()
 	}

@@ -27,6 +27,7 @@ func (t *Transport) openLinks() error {
 		ListenerFailed: func(err error) { t.fail(fmt.Errorf("raftdv: %w", err)) },
 		Membership:     admission{t: t},
 		HasFallback:    !t.cfg.RequireFabric,
+		Bulk:           t.cfg.Delivery != DeliveryOrdered,
 		Checked:        t.monitor.check,
 		Server:         t.fallbackInfo.Server,
 	}

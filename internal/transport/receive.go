@@ -186,6 +186,11 @@ func (r *receiver) Resolve(settled []fabric.Resolution) {
 	r.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		for i := range settled {
 			s := &settled[i]
+			if r.port.Name == mesh.FabricBulk && s.Lane == fabric.LaneAppend && !s.Acked() {
+				e.BulkLost(now, s.To, s.Ticket)
+				continue
+			}
+
 			wasMessage := e.Settled(now, s.To, s.Ticket, !s.Acked())
 			if !wasMessage || s.Acked() {
 				continue
@@ -213,7 +218,12 @@ func (r *receiver) Resolve(settled []fabric.Resolution) {
 
 // Link handles a change of a link's state, which may change the peer's route.
 func (r *receiver) Link(id fabric.MemberID, state fabric.LinkState) {
-	if p := r.peers.get(types.ID(id)); p != nil {
+	p := r.peers.get(types.ID(id))
+	switch {
+	case p == nil:
+	case r.port.Name == mesh.FabricBulk:
+		r.router.bulkLinkChanged(p, state)
+	default:
 		r.router.linkChanged(p, r.port, state)
 	}
 }

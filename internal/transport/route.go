@@ -41,6 +41,19 @@ func (rt *router) linkChanged(p *peer, r *network.Fabric, s fabric.LinkState) {
 	}
 }
 
+// bulkLinkChanged passes the new state of the bulk fabric's link to the engine.
+func (rt *router) bulkLinkChanged(p *peer, s fabric.LinkState) {
+	rt.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.BulkLink(now, p.member, s.Up) })
+
+	if errors.Is(s.Err, fabric.ErrTimeout) {
+		p.metrics.Fallback(metrics.FallbackTimeout)
+		rt.notifier.post(func(time.Time) {
+			rt.lg.Info("the connection for large messages has stalled; they take the peer's route for a while",
+				rt.idField(), slog.String("remote-peer-id", p.member.String()), slog.Any("error", s.Err))
+		})
+	}
+}
+
 // follow switches the peer's messages to the port that the engine has chosen. If none reaches the
 // peer, messages use the fallback. The caller must hold driver.mu, so changes are applied in order.
 func (rt *router) follow(p *peer, c reach.RouteChange) {

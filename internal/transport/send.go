@@ -165,7 +165,7 @@ func (sn *sender) refused(frames []engine.Frame, b *wire.Batch, err error) {
 }
 
 // run sends the frames that the engine produces outside of Send, in order: ordered frames, audit
-// statements and retransmissions.
+// statements, queued appends and retransmissions.
 func (sn *sender) run() {
 	for chans.Await(sn.ctx, sn.driver.actions) {
 		for sn.ctx.Err() == nil {

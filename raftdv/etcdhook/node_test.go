@@ -6,14 +6,15 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-func TestLimitInflightStaysBelowTheBacklogOfTheTransport(t *testing.T) {
-	const backlogBytes = 64 << 20
+func TestRaftLimitsSuitABurstOfLargeEntries(t *testing.T) {
+	const burst = 60 << 20
 
 	cfg := &raft.Config{MaxSizePerMsg: 1 << 20}
-	LimitInflight(cfg)
+	SetRaftLimits(cfg)
 
-	// To raft, 0 means no limit.
-	if got := cfg.MaxInflightBytes; got == 0 || got >= backlogBytes {
-		t.Errorf("MaxInflightBytes = %d, want a limit below %d", got, backlogBytes)
+	// To raft, 0 means no limit on the first, and MaxSizePerMsg for the second.
+	if cfg.MaxInflightBytes < burst || cfg.MaxCommittedSizePerReady < burst {
+		t.Errorf("MaxInflightBytes = %d and MaxCommittedSizePerReady = %d, want limits of at least %d",
+			cfg.MaxInflightBytes, cfg.MaxCommittedSizePerReady, burst)
 	}
 }

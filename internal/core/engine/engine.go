@@ -130,9 +130,8 @@ func (e *Engine) takeRouter() {
 	for _, change := range out.Routes {
 		e.out.Routes = append(e.out.Routes, change)
 
-		// Whatever was in flight on the old route may be lost.
 		p := e.peers.get(change.Peer)
-		e.flow.forget(p)
+		e.flow.routeChanged(p)
 		e.rows.repeatAck(p)
 		if change.Cause == reach.CauseFallback {
 			e.Order.updateLink(p)
@@ -226,7 +225,7 @@ func (e *Engine) takeOrder() {
 
 		for _, id := range out.missed {
 			if p := e.peers.get(id); p != nil {
-				e.flow.forget(p)
+				e.flow.allowRepeats(p)
 				e.flow.reportLoss(p)
 			}
 		}
@@ -244,7 +243,7 @@ func (e *Engine) sendReleased(m *raftpb.Message) {
 	}
 
 	// The entries have counted as being in flight since the message was held.
-	e.flow.forget(p)
+	e.flow.allowRepeats(p)
 	f := new(Frame)
 	if needed := e.flow.frame(f, p, m); needed {
 		e.outbox.queue(Action{Frame: f})

@@ -9,31 +9,117 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
-// appendTicket is the ticket of all large appends. They can share one because the engine only counts
-// how many are in flight.
-var appendTicket = wire.AppendTickets.Ticket(0)
-
 // reportEvery is the minimum interval between reports to raft that a peer is unreachable. One
 // report is enough to make raft probe, and the last loss of a burst is always reported.
 const reportEvery = 50 * time.Millisecond
 
 // flow follows the raft messages that are sent as frames. It leaves out entries that are already in
-// flight, and reports lost messages to raft, which retransmits them.
+// flight, queues the appends that a port cannot take yet, and reports lost messages to raft, which
+// retransmits them.
 type flow struct {
 	*env
 	byPeer perPeer[peerFlow]
+	term   uint64 // the highest that raft has shown in a message, and that of the backlogs
 }
 
 type peerFlow struct {
 	appends    appends
+	backlog    backlog
 	unreported bool          // a loss has not been reported to raft yet
 	reportAt   time.Duration // earliest time for the next report
 }
 
+// lost records that the follower will reject whatever waits, and lets raft resend from any index. What the
+// port holds still takes room there.
+func (s *peerFlow) lost() {
+	s.appends.lost()
+	s.backlog.waiting = nil
+}
+
+// reset is like lost, if the port holds nothing that is worth waiting for.
+func (s *peerFlow) reset() {
+	s.appends.lost()
+	s.backlog = backlog{}
+}
+
+// next returns the part of the append m that must be sent, or nil. See appends.next.
+func (s *peerFlow) next(m *raftpb.Message, inOrder bool) *raftpb.Message {
+	rest, restarts := s.appends.next(m, inOrder || s.backlog.busy())
+	if restarts {
+		s.backlog.waiting = nil
+	}
+	return rest
+}
+
 func (w *flow) removePeer(id fabric.MemberID) { w.byPeer.remove(id) }
 
-// forget records that whatever is in flight to p may be lost.
-func (w *flow) forget(p *peer) { w.byPeer.of(p.id).appends.lost() }
+// allowRepeats lets raft resend the entries that are in flight to p.
+func (w *flow) allowRepeats(p *peer) { w.byPeer.of(p.id).appends.lost() }
+
+// routeChanged records that whatever was in flight on the former route to p may be lost.
+func (w *flow) routeChanged(p *peer) {
+	s := w.byPeer.of(p.id)
+	switch b := &s.backlog; {
+	case !b.queued || !p.hasRoute():
+		s.reset()
+	case !w.isBulk(b.port):
+		b.requeue(0)
+	}
+	w.wake(p)
+}
+
+// beginBatch decides which followers' appends are queued, before any of raft's messages msgs is dispatched. If it
+// changed its mind within a batch, Engine.Next could overtake the frames that Send returns. It appends to dst the
+// frames that must precede the batch.
+func (w *flow) beginBatch(msgs []*raftpb.Message, dst []Frame) []Frame {
+	for _, m := range msgs {
+		if wire.ShowsTerm(m) && m.GetTerm() > w.term {
+			w.term = m.GetTerm()
+			w.stepDown()
+		}
+
+		// With ordered delivery, raft limits what is in flight, and ordered frames would overtake queued ones.
+		if m.GetType() == raftpb.MsgApp && len(m.Entries) > 0 && !w.cfg.Ordered {
+			w.weigh(m)
+		}
+	}
+
+	for i, s := range w.byPeer.states {
+		b := &s.backlog
+		b.batchBytes = 0
+		if b.queued && b.isDrained() {
+			dst = w.stopQueueing(w.peers.get(w.byPeer.ids[i]), b, dst)
+		}
+	}
+	return dst
+}
+
+// weigh begins to queue if the append m is large, or if much is on its way before it.
+func (w *flow) weigh(m *raftpb.Message) {
+	p := w.peers.get(addressee(m))
+	if p == nil || !p.canSend() {
+		return
+	}
+
+	b := &w.byPeer.of(p.id).backlog
+	size := wire.EntriesSize(m)
+	b.batchBytes += size
+	if size >= bulkBytes || b.sentBytes+b.batchBytes >= backlogBytes {
+		b.queued = true
+		b.queuedEnd = endOf(m)
+	}
+}
+
+// stopQueueing returns a follower's appends to its route and to raft's goroutine.
+func (w *flow) stopQueueing(p *peer, b *backlog, dst []Frame) []Frame {
+	b.requeue(0)
+	for len(b.waiting) > 0 {
+		dst = append(dst, Frame{})
+		w.frameAppend(&dst[len(dst)-1], p, b.take(), p.route())
+	}
+	b.queued = false
+	return dst
+}
 
 // preview returns the part of m that frame would send, or nil if there is none. It records nothing.
 func (w *flow) preview(p *peer, m *raftpb.Message) *raftpb.Message {
@@ -41,74 +127,185 @@ func (w *flow) preview(p *peer, m *raftpb.Message) *raftpb.Message {
 		return m
 	}
 
-	scratch := w.byPeer.of(p.id).appends
-	return scratch.next(m, false)
+	s := w.byPeer.of(p.id)
+	scratch := s.appends
+	rest, _ := scratch.next(m, s.backlog.busy())
+	return rest
 }
 
-// trim returns what must be sent of a message that ordered delivery takes, or nil. See appends.next.
+// trim returns what must be sent of a message that ordered delivery takes, or nil. inOrder is true if
+// ordered delivery carries a large append to the follower.
 func (w *flow) trim(p *peer, m *raftpb.Message, inOrder bool) *raftpb.Message {
-	return w.byPeer.of(p.id).appends.next(m, inOrder)
+	return w.byPeer.of(p.id).next(m, inOrder)
 }
 
 // frame fills in f, which must be zero, for the message m. needed is false if nothing needs to be
-// sent.
+// sent now.
 func (w *flow) frame(f *Frame, p *peer, m *raftpb.Message) (needed bool) {
-	appends := &w.byPeer.of(p.id).appends
-	size, isAppend := wire.MaxSize(m)
-
-	// Without a route the message may go over rafthttp, which does not say what is in flight.
-	if isAppend && p.hasRoute() {
-		rest := appends.next(m, false)
-		if rest == nil {
-			return false
-		}
-		if rest != m {
-			m = rest
-			size, _ = wire.MaxSize(m)
-		}
-	}
-
-	f.To = p.id
-	f.By = p.reach.RouteFor(size)
-	f.M = m
-	f.Shareable = isAppend
-	if f.By == NoCarrier {
+	// Without a route an append may go over rafthttp, which does not say what is in flight.
+	if m.GetType() != raftpb.MsgApp || !p.hasRoute() {
+		w.fillFrame(f, p, m)
 		return true
 	}
 
-	w.label(f)
-	if isAppend && size >= largeAppend {
-		f.Ticket = appendTicket
-		appends.sent()
+	s := w.byPeer.of(p.id)
+	m = s.next(m, false)
+	switch {
+	case m == nil:
+		return false
+	case s.backlog.queued:
+		s.backlog.add(m)
+		w.wake(p)
+		return false
 	}
+
+	w.frameAppend(f, p, m, p.route())
 	return true
+}
+
+// frameAppend fills in f for the append m, and records that it is in flight on port.
+func (w *flow) frameAppend(f *Frame, p *peer, m *raftpb.Message, port int) {
+	size, shareable := wire.MaxSize(m)
+	f.To = p.id
+	f.By = w.portThatFits(p, port, size)
+	f.M = m
+	f.Shareable = shareable
+	if f.By == NoCarrier {
+		return
+	}
+
+	w.label(f)
+	b := &w.byPeer.of(p.id).backlog
+	b.port = port
+	f.Ticket = b.record(m, size)
+}
+
+// wake makes Engine.Next look at the backlog of p.
+func (w *flow) wake(p *peer) {
+	if b := &w.byPeer.of(p.id).backlog; b.queued {
+		w.outbox.backlogs = true
+	}
+}
+
+// nextQueued returns the frame for a queued append for which the port has room, or nil if there is none.
+func (w *flow) nextQueued() *Frame {
+	var chosen *peer
+	var least *backlog
+	for _, p := range w.peers.all {
+		b := &w.byPeer.of(p.id).backlog
+		if !b.queued {
+			continue
+		}
+		w.choosePort(p, b)
+
+		// The followers take turns.
+		ready := len(b.waiting) > 0 && b.hasRoom()
+		if ready && (least == nil || b.sentBytes < least.sentBytes) {
+			chosen = p
+			least = b
+		}
+	}
+	if chosen == nil {
+		return nil
+	}
+
+	f := new(Frame)
+	w.frameAppend(f, chosen, least.take(), least.port)
+	return f
+}
+
+// choosePort moves a follower's queued appends to the port that suits them.
+func (w *flow) choosePort(p *peer, b *backlog) {
+	port := w.bulkPort(p)
+
+	// The route goes on sending what it holds, so on a slow link the copies would cost more than they gain.
+	tooLate := w.isBulk(port) && b.sentBytes > backlogBytes
+	if port != b.port && !tooLate {
+		b.requeue(0)
+		b.port = port
+	}
+}
+
+// stepDown discards the appends of a leadership that has ended. They would delay the next election.
+func (w *flow) stepDown() {
+	for _, s := range w.byPeer.states {
+		s.reset()
+	}
+}
+
+// pause discards the appends for a peer to which nothing may be sent.
+func (w *flow) pause(p *peer) { w.byPeer.of(p.id).reset() }
+
+// toRaft records a message that is being passed to raft.
+func (w *flow) toRaft(m *raftpb.Message) {
+	if m.GetType() != raftpb.MsgAppResp || m.GetTerm() != w.term {
+		return
+	}
+	p := w.peers.get(sender(m))
+	if p == nil {
+		return
+	}
+
+	s := w.byPeer.of(p.id)
+	switch {
+	case !m.GetReject():
+		s.backlog.accept(m.GetIndex())
+		w.wake(p)
+	case m.GetIndex() > s.backlog.accepted && !s.backlog.rejecting:
+		// Raft goes back. The follower also rejects the later appends that the port holds, which is no news.
+		s.backlog.rejecting = true
+		s.lost()
+	}
 }
 
 // refused records that a port rejected a frame. See Engine.Refused.
 func (w *flow) refused(p *peer, f *Frame, full bool) (known bool) {
-	appends := &w.byPeer.of(p.id).appends
-	if f.M.GetType() == raftpb.MsgApp {
-		inFlight := appends.refused(f.M.GetIndex(), f.Ticket == appendTicket)
-		if inFlight && full {
+	if w.isBulk(f.By) && !full {
+		w.bulkLost(p)
+		return true
+	}
+
+	s := w.byPeer.of(p.id)
+	if b := &s.backlog; f.M.GetType() == raftpb.MsgApp {
+		if i := b.indexOf(f.M); i >= 0 {
+			b.requeue(i)
+		}
+
+		// The next ack makes room. An append without entries is not missed.
+		if full && b.awaitsPort() {
+			b.full = true
 			return true
 		}
 	}
 
-	appends.lost()
+	// A proposal waits for room by itself, and says nothing about the appends.
+	if w.isBulk(f.By) && f.Proposal.Number != 0 {
+		return true
+	}
+
+	s.lost()
 	w.reportLoss(p)
 	return false
 }
 
-// settled records the outcome of a frame whose ticket is appendTicket or 0.
+// bulkLost records that the bulk port has lost a frame for p. The appends are sent again on the route.
+func (w *flow) bulkLost(p *peer) {
+	w.avoidBulk(p)
+	w.wake(p)
+}
+
+// settled records the outcome of a frame whose ticket is 0 or one of wire.AppendTickets.
 func (w *flow) settled(p *peer, ticket uint64, lost bool) {
-	appends := &w.byPeer.of(p.id).appends
-	if ticket == appendTicket {
-		appends.settled()
+	s := w.byPeer.of(p.id)
+	if ticket != 0 {
+		s.backlog.settle(ticket)
+		w.wake(p)
 	}
 
-	// A frame without a ticket may have been a small append.
-	if lost {
-		appends.lost()
+	// The frame may have been an append even if it has no ticket, unless the appends take another port.
+	onBulk := s.backlog.queued && w.isBulk(s.backlog.port)
+	if lost && !onBulk {
+		s.lost()
 	}
 }
 

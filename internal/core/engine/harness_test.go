@@ -21,6 +21,7 @@ const (
 	udp = iota
 	stream
 	relay
+	bulk
 )
 
 // testEngine is an Engine whose clock, ports and raft are simulated by the test.
@@ -65,6 +66,16 @@ func newTestEngine(t testing.TB, self fabric.MemberID, change func(*Config), pee
 
 	for _, id := range peers {
 		p.meet(id)
+	}
+	return p
+}
+
+// newBulkEngine is like newTestEngine, but the peers are connected on a bulk port too.
+func newBulkEngine(t testing.TB, self fabric.MemberID, peers ...fabric.MemberID) *testEngine {
+	t.Helper()
+	p := newTestEngine(t, self, func(c *Config) { c.BulkPort = bulk }, peers...)
+	for _, id := range peers {
+		p.BulkLink(p.now(), id, true)
 	}
 	return p
 }

@@ -14,17 +14,23 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
-// slowLink models a FIFO queue to a follower over a link with a limited rate. The leader's engine
-// decides which messages enter the queue.
+// slowLink models a FIFO queue to a follower on each port, with a limited rate. The leader's engine
+// decides which messages enter the queues.
 type slowLink struct {
 	*testEngine     // nil if raft's messages are queued unfiltered
 	rate        int // bytes per millisecond
-	most        int // capacity of the queue in bytes
-	queue       []waiting
-	queued      int
+	most        int // capacity of each queue in bytes
+	ports       [bulk + 1]slowPort
 	sent        int  // total bytes queued so far
 	refusals    int  // number of frames that did not fit into the queue
 	lost        bool // raft must be told that the follower is unreachable
+}
+
+type slowPort struct {
+	queue  []waiting
+	queued int
+	total  int  // bytes queued so far
+	halted bool // nothing arrives
 }
 
 type waiting struct {
@@ -33,17 +39,24 @@ type waiting struct {
 	left   int
 }
 
-func (l *slowLink) send(m *raftpb.Message) {
-	f := &Frame{M: m}
-	if l.testEngine != nil {
-		f = l.testEngine.send(m)
-		if f == nil {
-			return
+// send sends the appends of one Ready.
+func (l *slowLink) send(msgs []*raftpb.Message) {
+	if l.testEngine == nil {
+		for _, m := range msgs {
+			l.enqueue(&Frame{M: m})
 		}
+		return
 	}
 
+	for _, f := range l.Send(l.now(), msgs, nil) {
+		l.enqueue(&f)
+	}
+}
+
+func (l *slowLink) enqueue(f *Frame) {
+	p := &l.ports[f.By]
 	size := wire.EntriesSize(f.M) + 60
-	if l.queued+size > l.most {
+	if p.queued+size > l.most {
 		l.refusals++
 		if l.testEngine == nil {
 			l.lost = true
@@ -53,8 +66,9 @@ func (l *slowLink) send(m *raftpb.Message) {
 		return
 	}
 
-	l.queue = append(l.queue, waiting{m: f.M, ticket: f.Ticket, left: size})
-	l.queued += size
+	p.queue = append(p.queue, waiting{m: f.M, ticket: f.Ticket, left: size})
+	p.queued += size
+	p.total += size
 	l.sent += size
 }
 
@@ -62,21 +76,29 @@ func (l *slowLink) send(m *raftpb.Message) {
 func (l *slowLink) pass() (arrived []*raftpb.Message) {
 	if l.testEngine != nil {
 		l.testEngine.pass(ms)
+		for l.Outbox.Waiting() {
+			if a, ok := l.Next(l.now()); ok {
+				l.enqueue(a.Frame)
+			}
+		}
 		l.lost = l.lost || len(l.Take().Unreachable) > 0
 	}
 
-	for b := l.rate; b > 0 && len(l.queue) > 0; {
-		w := &l.queue[0]
-		n := min(b, w.left)
-		b -= n
-		w.left -= n
-		l.queued -= n
-		if w.left == 0 {
-			arrived = append(arrived, w.m)
-			if w.ticket != 0 {
-				l.Settled(l.now(), 3, w.ticket, false)
+	for i := range l.ports {
+		p := &l.ports[i]
+		for b := l.rate; b > 0 && len(p.queue) > 0 && !p.halted; {
+			w := &p.queue[0]
+			n := min(b, w.left)
+			b -= n
+			w.left -= n
+			p.queued -= n
+			if w.left == 0 {
+				arrived = append(arrived, w.m)
+				if w.ticket != 0 {
+					l.Settled(l.now(), 3, w.ticket, false)
+				}
+				p.queue = p.queue[1:]
 			}
-			l.queue = l.queue[1:]
 		}
 	}
 	return arrived
@@ -89,6 +111,7 @@ type slowGroup struct {
 	logs          [2]*raft.MemoryStorage
 	link          *slowLink
 	back          [][]*raftpb.Message // responses to the leader, indexed by remaining delay in milliseconds
+	rejections    int                 // by the lagging follower
 }
 
 func newSlowGroup(t *testing.T, link *slowLink, entries, size int, options ...func(*raft.Config)) *slowGroup {
@@ -151,6 +174,7 @@ func (g *slowGroup) lead(there bool) {
 	for g.leader.HasReady() {
 		rd := g.leader.Ready()
 		_ = g.logs[0].Append(rd.Entries)
+		var appends []*raftpb.Message
 		for _, m := range rd.Messages {
 			switch {
 			case m.GetTo() == 2 && m.GetType() == raftpb.MsgApp:
@@ -170,11 +194,12 @@ func (g *slowGroup) lead(there bool) {
 					Context: m.Context,
 				})
 			case m.GetTo() == 3 && there && m.GetType() == raftpb.MsgApp:
-				g.link.send(m)
+				appends = append(appends, m)
 			case m.GetTo() == 3 && there: // Messages other than appends bypass the slow queue.
 				_ = g.third.Step(proto.CloneOf(m))
 			}
 		}
+		g.link.send(appends)
 		g.leader.Advance(rd)
 	}
 }
@@ -193,6 +218,9 @@ func (g *slowGroup) millisecond() {
 		rd := g.third.Ready()
 		_ = g.logs[1].Append(rd.Entries)
 		for _, m := range rd.Messages {
+			if m.GetReject() {
+				g.rejections++
+			}
 			g.answer(m)
 		}
 		g.third.Advance(rd)
@@ -201,7 +229,9 @@ func (g *slowGroup) millisecond() {
 	now := g.back[0]
 	g.back = append(g.back[1:], nil)
 	for _, m := range now {
-		_ = g.leader.Step(m)
+		if e := g.link.testEngine; e == nil || sender(m) != 3 || e.Receive(e.now(), 3, m) {
+			_ = g.leader.Step(m)
+		}
 	}
 }
 
@@ -268,38 +298,20 @@ func TestFollowerCatchesUpAtLinkSpeed(t *testing.T) {
 	})
 }
 
-// A refused frame has been encoded in vain, and is sent again only after the next heartbeat.
-func TestLargeBacklogFitsIntoQueueOnlyWithLimitInflight(t *testing.T) {
-	const (
-		entry   = 300_000
-		entries = 200
-		limit   = 5000 // milliseconds
-	)
-	refusals := func(options ...func(*raft.Config)) int {
-		link := &slowLink{testEngine: newTestEngine(t, 1, nil, 3), rate: 125_000, most: 8 << 20}
-		if took := newSlowGroup(t, link, entries, entry, options...).catchUp(0, limit); took == limit {
-			t.Errorf("the follower has not caught up after %d ms", limit)
-		}
-		return link.refusals
-	}
-
-	if n := refusals(LimitInflight); n > 0 {
-		t.Errorf("the queue refused %d frames", n)
-	}
-	if refusals() == 0 {
-		t.Error("the queue refused no frame without the limit, so the test does not exercise it")
-	}
-}
-
 func TestLimitInflightKeepsLowerLimitsAndRoomForOneMessage(t *testing.T) {
-	for _, c := range []struct{ message, inflight, want uint64 }{
+	for _, c := range []struct {
+		options                 Options
+		message, inflight, want uint64
+	}{
+		{options: Options{Ordered: true}, message: 1 << 20, want: maxEagerBytes},
+		{options: Options{Strict: true}, message: 1 << 20, want: maxEagerBytes},
 		{message: 1 << 20, inflight: 0, want: maxInflightBytes},
 		{message: 1 << 20, inflight: 2 << 20, want: 2 << 20},
 		{message: 1 << 20, inflight: 1 << 30, want: maxInflightBytes},
-		{message: 16 << 20, inflight: 0, want: 16 << 20},
+		{message: 128 << 20, inflight: 0, want: 128 << 20},
 	} {
 		cfg := raft.Config{MaxSizePerMsg: c.message, MaxInflightBytes: c.inflight}
-		LimitInflight(&cfg)
+		c.options.LimitInflight(&cfg)
 		if cfg.MaxInflightBytes != c.want {
 			t.Errorf("%+v: MaxInflightBytes = %d", c, cfg.MaxInflightBytes)
 		}
@@ -339,18 +351,15 @@ func TestEntriesInFlightAreNotResent(t *testing.T) {
 		{"earlier start index", nil, appendOf(3, 8, 20), 8, 20},
 		{"later term", nil, appendOf(4, 10, 20), 10, 20},
 		{"empty probe", nil, appendOf(3, 30, 30), 30, 30},
-		{"after the frame was acknowledged", func(a *appends) { a.settled() }, appendOf(3, 10, 20), 10, 20},
 		{"after a loss", func(a *appends) { a.lost() }, appendOf(3, 10, 20), 10, 20},
-		{"after entries above 15 were refused", func(a *appends) { a.refused(15, false) }, appendOf(3, 10, 20), 15, 20},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a := new(appends)
 			a.next(appendOf(3, 10, 20), false)
-			a.sent()
 			if c.do != nil {
 				c.do(a)
 			}
-			got := a.next(c.m, false)
+			got, _ := a.next(c.m, true)
 			if c.end == 0 {
 				if got != nil {
 					t.Errorf("next() = %v, want nil", got)
@@ -362,20 +371,6 @@ func TestEntriesInFlightAreNotResent(t *testing.T) {
 				t.Errorf("next() = %v, want entries (%d, %d]", got, c.begin, c.end)
 			}
 		})
-	}
-	a := new(appends)
-	// This completes a frame that was never counted, as happens if it was sent before the peer was
-	// removed and added again.
-	a.settled()
-	for range 2 {
-		if m := a.next(appendOf(3, 10, 20), false); m == nil {
-			t.Error("entries were withheld although none are in flight")
-		}
-		a.sent()
-		a.settled()
-	}
-	if a.next(appendOf(3, 10, 20), false); a.refused(10, false) {
-		t.Error("refused() = true, but no frame in flight can reveal the gap")
 	}
 }
 
@@ -396,7 +391,7 @@ func TestEntriesAreResentOnceNoLongerInFlight(t *testing.T) {
 	} {
 		e := newTestEngine(t, 1, nil, 2)
 		f := e.send(large())
-		if again := e.send(large()); f == nil || f.Ticket != appendTicket || again != nil {
+		if again := e.send(large()); f == nil || f.Ticket == 0 || again != nil {
 			t.Fatalf("first send = %+v, second send = %+v, want a tracked frame and nil", f, again)
 		}
 		if happens(e, f); e.send(large()) == nil {

@@ -14,7 +14,7 @@ import (
 // maxAheadBytes bounds the entries that a follower is sent before raft has released them for it. Like raft's
 // own limit, it can be exceeded by one append. Together, the two limits allow more than a fabric's queue holds,
 // so some frames may be refused and retransmitted.
-const maxAheadBytes = maxInflightBytes
+const maxAheadBytes = maxEagerBytes
 
 // An appendSharer keeps large entries from passing through the order once for each follower.
 //

@@ -17,13 +17,14 @@ import (
 // empties it with Engine.Next and Engine.NextRow.
 type Outbox struct {
 	actions   []Action // oldest first
+	backlogs  bool     // a queued append may be ready
 	rows      rowSchedule
 	broadcast bool // the row must be sent to all peers
 	urgent    bool // that broadcast must also use the stream port
 }
 
 // Waiting reports whether actions are queued for Engine.Next.
-func (o *Outbox) Waiting() bool { return len(o.actions) > 0 }
+func (o *Outbox) Waiting() bool { return len(o.actions) > 0 || o.backlogs }
 
 // HasBroadcast reports whether this member's row must be sent to all peers. If so, the caller must
 // call Engine.Observe before Engine.NextRow, so that peers whose route seems broken also get the row
@@ -71,8 +72,8 @@ const (
 // A Frame is a raft message together with the way in which it is sent.
 type Frame struct {
 	To fabric.MemberID
-	// By is an index into Config.Ports, or one of NoCarrier, ByRow, ByOrder, ByTransfer and
-	// UnknownPeer.
+	// By is an index into Config.Ports, Config.BulkPort, or one of NoCarrier, ByRow, ByOrder,
+	// ByTransfer and UnknownPeer.
 	By int
 	M  *raftpb.Message
 	wire.Label
@@ -80,8 +81,8 @@ type Frame struct {
 
 // An Action is a transmission that the caller must make. Exactly one of Order, Frame and Audit is
 // set. Order is an ordered frame, to be sent on Lane under the ID Ticket as listed in Deliveries,
-// which is empty if no destination is reachable. Frame is a raft message that the engine generates
-// or resends. Audit is an audit frame, to be sent on Port.
+// which is empty if no destination is reachable. Frame is a raft message that the engine generates,
+// resends or has queued. Audit is an audit frame, to be sent on Port.
 type Action struct {
 	Order      *endpoint.Send
 	Deliveries []Delivery

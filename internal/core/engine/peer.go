@@ -28,6 +28,7 @@ type peer struct {
 	// route back. That lasts for as long as the peer cannot dial this member.
 	oneWay bool
 
+	bulk    bulkLink
 	reach   *reach.Peer     // owned by the router
 	reader  *wire.RowReader // holds the acks in the peer's newest row
 	heardAt time.Duration   // when a frame last counted as a sign of life

@@ -48,7 +48,7 @@ func (q *Proposals) sendInOrder(p *peer, f *Frame) bool {
 		return false
 	}
 
-	f.Ticket, f.Proposal = q.keep(p, f.M)
+	f.Ticket, f.Proposal = q.keep(p, f.M, f.By)
 	if f.Ticket == 0 {
 		return false
 	}

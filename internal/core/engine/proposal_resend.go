@@ -78,6 +78,7 @@ type proposal struct {
 	until       time.Duration // when resending ends
 	after       time.Duration // earliest time for the next transmission
 	previous    predecessor   // zero without Config.OrderProposals
+	bulkTicket  uint64        // the copy that counts in bulkLink.proposals, or 0
 
 	size     int // bytes counted in Proposals.bytes
 	copies   int // number of copies in flight
@@ -91,9 +92,9 @@ func newProposals(env *env, retries *Retries) *Proposals {
 	return &Proposals{env: env, retries: retries, inFlight: map[uint64]*proposal{}, nextAt: never, releaseAt: never}
 }
 
-// keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy.
-// The ticket is 0 if m cannot be tracked, in which case it is sent once and without a number.
-func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.ProposalHeader) {
+// keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy,
+// which takes port. The ticket is 0 if m cannot be tracked, in which case it is sent once and without a number.
+func (q *Proposals) keep(p *peer, m *raftpb.Message, port int) (ticket uint64, first wire.ProposalHeader) {
 	// A resent copy could not be deduplicated.
 	if p.incarnation == 0 || !p.features.Proposals {
 		return 0, first
@@ -106,7 +107,7 @@ func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.
 
 	first = q.header(prop)
 	first.Receiver = 0 // Any incarnation may accept the first copy.
-	return q.addCopy(prop), first
+	return q.addCopy(prop, port), first
 }
 
 // newProposal assigns a number to m. It returns nil if the limits do not allow tracking it.
@@ -142,12 +143,17 @@ func (q *Proposals) header(prop *proposal) wire.ProposalHeader {
 	}
 }
 
-// addCopy registers a new copy of a proposal as in flight.
-func (q *Proposals) addCopy(prop *proposal) (ticket uint64) {
+// addCopy registers a new copy of a proposal as in flight on port.
+func (q *Proposals) addCopy(prop *proposal, port int) (ticket uint64) {
 	q.last++
 	ticket = wire.ProposalTickets.Ticket(q.last)
 	q.inFlight[ticket] = prop
 	prop.copies++
+
+	if q.isBulk(port) && prop.size >= bulkBytes && prop.bulkTicket == 0 {
+		prop.bulkTicket = ticket
+		prop.to.bulk.proposals++
+	}
 	return ticket
 }
 
@@ -155,6 +161,11 @@ func (q *Proposals) addCopy(prop *proposal) (ticket uint64) {
 // acknowledged, the proposal is queued for the time after.
 func (q *Proposals) endCopy(prop *proposal, ticket uint64, after time.Duration) {
 	delete(q.inFlight, ticket)
+	if ticket == prop.bulkTicket {
+		prop.bulkTicket = 0
+		prop.to.bulk.proposals--
+	}
+
 	prop.copies--
 	if prop.copies == 0 {
 		q.queue(prop, after)
@@ -191,7 +202,7 @@ func (q *Proposals) await(p *peer, m *raftpb.Message) {
 		return // Waiting would not help.
 	}
 
-	if ticket, _ := q.keep(p, m); ticket != 0 {
+	if ticket, _ := q.keep(p, m, NoCarrier); ticket != 0 {
 		q.refused(ticket)
 	}
 }
@@ -274,7 +285,9 @@ func (q *Proposals) routeChanged(p *peer) {
 	// Copies in flight on the old route may take long to arrive. Tickets increase, so sorting them
 	// keeps the order in which the copies were sent.
 	for _, ticket := range slices.Sorted(maps.Keys(q.inFlight)) {
-		if prop := q.inFlight[ticket]; prop.to == p && prop.copies < maxCopies && prop.taken {
+		prop := q.inFlight[ticket]
+		unaffected := prop.bulkTicket != 0 && q.isBulk(q.bulkPort(p))
+		if prop.to == p && prop.copies < maxCopies && prop.taken && !unaffected {
 			q.queue(prop, 0)
 		}
 	}
@@ -394,7 +407,7 @@ func (q *Proposals) resend(prop *proposal) bool {
 	if f.By == NoCarrier {
 		return false
 	}
-	f.Ticket = q.addCopy(prop)
+	f.Ticket = q.addCopy(prop, f.By)
 	f.Proposal = q.header(prop)
 	q.outbox.queue(Action{Frame: f})
 	return true

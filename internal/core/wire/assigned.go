@@ -27,7 +27,7 @@ const (
 	MultiraftTickets                    // numbered by package multiraft
 	ProposalTickets                     // numbered by transmission
 	OrderTickets                        // numbered by ordered frame
-	AppendTickets                       // large appends, which share one ticket
+	AppendTickets                       // numbered by the last index of an append
 	AuditTickets                        // frames of the audit, which share one ticket
 
 	ticketRanges // the number of ranges

@@ -13,7 +13,7 @@ import (
 
 const (
 	// maxReadyBytes is the size of the large proposals that a leader accepts in one iteration of its raft
-	// loop. A slow disk writes that well within an election timeout, and a follower is sent less.
+	// loop. A slow disk writes that well within an election timeout.
 	maxReadyBytes = 16 << 20
 	// maxSmallEntry is the size up to which an entry is not paced. If it was forwarded, it still waits
 	// behind the large entries of the same peer.
@@ -26,8 +26,8 @@ const (
 // Pace returns a node that spreads a burst of large proposals over several Readys.
 //
 // Raft would put the whole burst into one Ready, and the leader sends no heartbeat until it has written
-// that. Stock etcd's followers receive the burst meanwhile. Ours are sent only its first megabytes (see
-// engine.LimitInflight), so their election timers would fire.
+// that. Followers that have received the burst, or as much of it as raft lets be in flight, would then
+// replace the leader.
 //
 // syncTime returns how long the recent writes to the WAL have taken.
 func Pace(n raft.Node, syncTime func() time.Duration) raft.Node {

@@ -127,12 +127,12 @@ var raftHooks = []hook{
 		edit:    addMethod{signature: "DVTerm() uint64"},
 	},
 	{
-		name:    "limit-inflight",
-		purpose: "Raft sends a follower no more entries at a time than the transport can queue.",
+		name:    "raft-limits",
+		purpose: "Raft limits the bytes in flight to a follower, and delivers a burst of large entries in one Ready.",
 		flag:    modeOff,
 		pkg:     "etcdserver",
 		in:      "bootstrappedRaft.newRaftNode",
-		edit:    insertBeforeIf{cond: "len(b.peers) == 0", stmt: "etcdhook.LimitInflight(b.config)"},
+		edit:    insertBeforeIf{cond: "len(b.peers) == 0", stmt: "etcdhook.SetRaftLimits(b.config)"},
 	},
 	{
 		name:    "connect-node",
