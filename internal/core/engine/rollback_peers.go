@@ -143,6 +143,11 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 		h.pastFenceTerm = 0
 	}
 
+	// After a power cut, this member would otherwise report the rollback again, and the peer would withhold its vote.
+	if h.section.FenceTerm != 0 && s.FenceTerm == 0 {
+		r.saveNow()
+	}
+
 	// Repeat the answer, in case it was lost, but not for every row. Two querying members would
 	// otherwise answer each other at network speed.
 	repeatDue := r.now >= h.answerAt+r.cfg.RaftTimeout/(2*repeatsPerTimeout)

@@ -397,3 +397,16 @@ func TestMemberRemembersItsRollbackUntilItHasRecovered(t *testing.T) {
 	p.storeUpTo(latest.LastTerm, latest.LastIndex)
 	restart(p, latest).wantWaitsFor()
 }
+
+func TestRecoveryOfAPeerIsSavedAtOnce(t *testing.T) {
+	p := newDetectingEngine(t, before)
+	p.receiveRollbackRow(1, 1, wire.RollbackSection{RolledBack: true, FenceTerm: 5, Position: after})
+	p.pass(saveEvery)
+	p.Take()
+
+	p.receiveRollbackRow(1, 2, wire.RollbackSection{RolledBack: true, Position: latest})
+	p.pass(ms)
+	if p.Take().PeerPositions == nil {
+		t.Error("the positions are not saved")
+	}
+}
