@@ -240,6 +240,9 @@ func (c *Checker) Urgent() bool { return c.urgent }
 // Section returns this member's section, with its header. It is valid until the next Update.
 func (c *Checker) Section() []byte { return c.encoded }
 
+// HasNotices reports whether that section lists damaged records, or acknowledges a peer's list.
+func (c *Checker) HasNotices() bool { return c.self.section.hasNotices() }
+
 func (c *Checker) takeSection(m *member, s section) {
 	old := &m.section
 	if s.damage != old.damage || s.unfit != old.unfit || s.question != old.question || s.answers != old.answers {

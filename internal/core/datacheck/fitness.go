@@ -152,7 +152,7 @@ func (c *Checker) judgeFitness(now time.Duration, local *Local) {
 
 	var own notice
 	if f.verdict.DamageShared {
-		own = newNotice(local.Damaged)
+		own = newNotice(byRevision(local.Damaged))
 	}
 	c.self.section.notice = c.notice.publish(now, own)
 	f.verdict.Warned = c.warnedPeers()

@@ -1,6 +1,7 @@
 package datacheck
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/fnv"
 	"slices"
@@ -28,6 +29,13 @@ const (
 
 // A notice is the encoding of a member's damaged records.
 type notice string
+
+// byRevision returns a sorted copy of records, so that members with the same damage need only one receipt.
+func byRevision(records []Record) []Record {
+	return slices.SortedFunc(slices.Values(records), func(a, b Record) int {
+		return cmp.Or(cmp.Compare(a.Main, b.Main), cmp.Compare(a.Sub, b.Sub))
+	})
+}
 
 // newNotice returns the empty notice if the records do not fit.
 func newNotice(damaged []Record) notice {

@@ -87,12 +87,14 @@ func TestNoticeOfOnePeerIsIgnoredBesideSoundOnes(t *testing.T) {
 	}
 }
 
-// A section that does not fit is left out, with its digests. The row of a busy cluster of five has about 390 bytes
-// left, and each further member takes 40.
-func TestSectionWithNoticeFitsRowOfSevenMembers(t *testing.T) {
-	_, sender, _ := sharingCluster(t, strings.Repeat("k", maxNoticeLen/2))
-	if n := len(sender.Section()); n > 300 {
-		t.Errorf("the section has %d bytes", n)
+func TestOrderOfDiscoveryDoesNotChangeTheNotice(t *testing.T) {
+	c, first, _ := sharingCluster(t, "key")
+	second := c.member(2)
+	slices.Reverse(second.local.Damaged)
+	c.run(time.Second)
+
+	if a, b := first.self.section.notice.receipt, second.self.section.notice.receipt; a == 0 || a != b {
+		t.Errorf("the same damage needs the receipts %x and %x", a, b)
 	}
 }
 

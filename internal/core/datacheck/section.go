@@ -79,7 +79,7 @@ func (s *section) append(dst []byte) []byte {
 		value = le.AppendUint64(value, digest)
 	}
 
-	hasNotices := s.notice != (part{}) || s.receipts != [maxReceipts]uint64{}
+	hasNotices := s.hasNotices()
 	if hasNotices || s.question != (Revision{}) || s.answers != (Answers{}) {
 		value = le.AppendUint64(value, uint64(s.question.Main))
 		value = le.AppendUint64(value, uint64(s.question.Sub))
@@ -97,6 +97,10 @@ func (s *section) append(dst []byte) []byte {
 		value = append(value, s.notice.bytes[:]...)
 	}
 	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.DataCheck, Version: sectionVersion, Value: value})
+}
+
+func (s *section) hasNotices() bool {
+	return s.notice != part{} || s.receipts != [maxReceipts]uint64{}
 }
 
 // parseSection decodes the value of a section. It ignores trailing bytes and unknown flags.

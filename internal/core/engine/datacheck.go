@@ -87,6 +87,14 @@ func (d *DataCheck) row(p *peer, row *fabric.Row) error {
 	return nil
 }
 
+// noticeLen returns the length of the section if it holds a notice or a receipt for one, and otherwise 0.
+func (d *DataCheck) noticeLen() int {
+	if !d.checker.HasNotices() {
+		return 0
+	}
+	return len(d.checker.Section())
+}
+
 // appendSection appends the digests to a row unless the row would exceed limit.
 func (d *DataCheck) appendSection(dst []byte, limit int) []byte {
 	if len(dst)+len(d.checker.Section()) > limit {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
+	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/core/wire"
@@ -180,6 +181,52 @@ func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	e.Link(e.now(), 2, relay, true)
 	if byStream(owes) {
 		t.Error("an overdue ack on udp still counts after the route has changed")
+	}
+}
+
+// A member that needs a snapshot waits for the notice, however busy the cluster is.
+func TestNoticeOfDamageGetsRoomInTheRow(t *testing.T) {
+	var voters []fabric.MemberID
+	for id := range fabric.MemberID(13) {
+		voters = append(voters, id+1)
+	}
+	e := newFullEngine(t, 1, voters)
+	e.cfg.DataCheck = true
+	e.DataCheck.configured(&election.Members{Voters: voters})
+
+	question := wire.EarlyCommitSection{ClientWaiting: true, ReadSeq: 1}
+	for _, id := range voters[1:] {
+		sections := question.AppendSection(wire.NewRowWriter(id).AppendSection(nil))
+		if _, err := e.Row(e.now(), &fabric.Row{Owner: id, Incarnation: 1, Version: 2, Sections: sections}, udp, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// All members have the same damage.
+	damaged := datacheck.Local{Damaged: []datacheck.Record{{Main: 7, Want: 1, Found: 2}}}
+	for round := range uint64(3) {
+		e.at += maxDigestInterval
+		e.DataCheck.Update(e.now(), damaged)
+		for _, id := range voters[1:] {
+			row := fabric.Row{Owner: id, Incarnation: 1, Version: 3 + round, Sections: e.DataCheck.checker.Section()}
+			if err := e.DataCheck.checker.Row(&row); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if !e.DataCheck.checker.HasNotices() {
+		t.Fatal("test is ineffective: there is no notice")
+	}
+
+	has := func(version uint64) bool {
+		_, ok := fabric.FindSection(e.appendSections(e.rows.next().Sections, version), sectionid.DataCheck)
+		return ok
+	}
+	if has(2) {
+		t.Fatal("test is ineffective: the row has room anyway")
+	}
+	if !has(3) {
+		t.Error("no row holds the notice")
 	}
 }
 
