@@ -78,10 +78,6 @@ func TestDocumentedMessageMissingFromCodeIsDetected(t *testing.T) {
 	}
 }
 
-// serviceLinkVar is the documentation's example of a variable that Kubernetes sets by accident and
-// etcd-dv does not know.
-const serviceLinkVar = "ETCD_DV_PORT"
-
 func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 	makefile, err := os.ReadFile(root + "/Makefile")
 	if err != nil {
@@ -103,16 +99,13 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 		"ordered/examples/subgroups/README.md",
 	}
 	for _, page := range pages {
-		faults, err := CheckPage(filepath.Join(root, page), string(makefile), serviceLinkVar)
+		faults, err := CheckPage(filepath.Join(root, page), string(makefile))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, f := range faults {
 			t.Errorf("%s: %s", page, f)
 		}
-	}
-	if err := newFlagTable().checkVariable(Var{Name: serviceLinkVar, Value: "tcp://10.0.0.1:2379"}); err == nil {
-		t.Errorf("%s is now a valid variable, but the documentation uses it as an example of an unknown one", serviceLinkVar)
 	}
 }
 

@@ -19,9 +19,8 @@ var (
 )
 
 // CheckPage reports the stale references in a documentation page: broken links, and transport
-// flags, variables and make targets that do not exist. The variables in except are allowed to be
-// unknown.
-func CheckPage(path, makefile string, except ...string) (faults []string, err error) {
+// flags, variables and make targets that do not exist.
+func CheckPage(path, makefile string) (faults []string, err error) {
 	page, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -37,9 +36,6 @@ func CheckPage(path, makefile string, except ...string) (faults []string, err er
 		if t.flags.Lookup(m[1]) == nil {
 			faults = append(faults, "there is no flag "+m[0])
 		}
-	}
-	for _, name := range except {
-		t.byEnv[name] = ""
 	}
 	for _, name := range ourVar.FindAllString(text, -1) {
 		if _, ok := t.byEnv[name]; !ok {

@@ -130,7 +130,9 @@ func decodeMemory(content []byte) (m memory, err error) {
 	case header.Version < memoryVersion:
 		return m, errors.New("the file has no format version")
 	}
-	return m, json.Unmarshal(content, &m)
+
+	err = json.Unmarshal(content, &m)
+	return m, err
 }
 
 // save brings the file up to date. It calls current once earlier calls have finished, so the newest result wins.

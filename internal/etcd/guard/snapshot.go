@@ -44,7 +44,7 @@ func (n *Node) trySnapshot(ctx context.Context, m *raftpb.Message, last bool) er
 	ignored := status.ID == raft.None || m.GetSnapshot().GetMetadata().GetIndex() <= status.GetCommit()
 
 	// Until raft is advanced to its commit index, a Ready can hold a change that BeginReady has not seen. A raft loop
-	// that is still behind at the last try is syncing, and so is past BeginReady.
+	// that is still behind at the last try is almost certainly syncing, and so past BeginReady.
 	seen := status.Applied >= status.GetCommit() || last
 	if ignored || (seen && n.isApplied(n.committed.Load())) {
 		return n.Node.Step(ctx, m)
