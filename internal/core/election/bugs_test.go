@@ -20,7 +20,7 @@ var plantedBugs = []struct {
 		k.unequal, k.plan = true, nil
 		k.setup.tamper = func(a *Arbiter) {
 			a.raft.position.lower = entry{a.raft.position.lower.term, 5}
-			a.raft.position.upper, a.raft.position.pending, a.raft.position.overflow = a.raft.position.lower, nil, entry{}
+			a.raft.position.upper, a.raft.position.pending = a.raft.position.lower, nil
 		}
 	}},
 	{"does not check whether the nominee's log is behind", errE1, 5, func(k *electionRun) {
@@ -91,7 +91,7 @@ func forgetLogs(a *Arbiter) {
 	for _, p := range a.roster.peers {
 		p.row.lower, p.row.upper = entry{}, entry{}
 	}
-	a.raft.position.lower, a.raft.position.upper, a.raft.position.pending, a.raft.position.overflow = entry{}, entry{}, nil, entry{}
+	a.raft.position.lower, a.raft.position.upper, a.raft.position.pending = entry{}, entry{}, nil
 }
 
 func TestCheckersCatchPlantedBugs(t *testing.T) {

@@ -211,7 +211,7 @@ func (f *filter) isFenced(term uint64) bool {
 
 	// Messages from an older leader are also held while raft has appends to answer. etcd sends
 	// only the last MsgAppResp of a Ready, so the response to the older leader would replace
-	// the one that shows where the log ends.
+	// the one for which the present leader waits.
 	if term < f.raft.term {
 		position := &f.raft.position
 		return len(position.pending) > 0 && position.sourceTerm == f.raft.term

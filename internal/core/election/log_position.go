@@ -23,21 +23,11 @@ type position struct {
 	lower entry // lower bound of the last log entry, from the appends that raft has answered
 	upper entry // the corresponding upper bound
 
-	sourceTerm uint64          // term of the leader whose appends are tracked
-	firstTerm  uint64          // term of the first append that this process saw
-	termRuns   []entry         // first known index of each term in that leader's log
-	pending    []pendingAppend // appends that raft has not answered
-	committed  uint64          // lower bound of raft's commit index, from that leader's accepted appends
-	overflow   entry           // highest last entry among the appends that were evicted because pending was full
-}
-
-// pendingAppend is an append or snapshot that raft has received but not answered.
-type pendingAppend struct {
-	term   uint64 // the leader's term
-	prev   entry
-	end    entry
-	commit uint64 // raft's commit index if it accepts the append
-	empty  bool
+	sourceTerm uint64         // term of the leader whose appends are tracked
+	firstTerm  uint64         // term of the first append that this process saw
+	termRuns   []entry        // first known index of each term in that leader's log
+	matched    uint64         // highest index that raft has acknowledged to that leader
+	pending    pendingAppends // appends that raft has not answered
 }
 
 // namedEntry returns the entry that precedes an append, or the last entry of a candidate.
@@ -63,7 +53,7 @@ func (p *position) deliver(m *raftpb.Message) {
 		// What is known about the previous leader's log does not apply to this one's.
 		p.sourceTerm = h.term
 		p.termRuns = p.termRuns[:0]
-		p.committed = 0
+		p.matched = 0
 	}
 
 	h.end = h.prev
@@ -72,21 +62,11 @@ func (p *position) deliver(m *raftpb.Message) {
 		h.end = entry{term: e.GetTerm(), index: e.GetIndex()}
 		p.noteTerm(h.end)
 	}
-	h.commit = min(m.GetCommit(), h.end.index)
 
-	if h.prev.index < p.committed {
-		return // Raft responds with its commit index and appends nothing.
-	}
-	if h.end.less(p.lower) && p.lower.term < h.term {
+	if h.end.index > p.matched && h.end.less(p.lower) && p.lower.term < h.term {
 		p.lower = h.end // The append may truncate the log to this entry.
 	}
-
-	if len(p.pending) == maxPendingAppends {
-		// Raft may still accept the evicted append, so its end remains part of the upper bound.
-		p.overflow = maxEntry(p.overflow, p.pending[0].end)
-		p.pending = append(p.pending[:0], p.pending[1:]...)
-	}
-	p.pending = append(p.pending, h)
+	p.pending.add(h)
 }
 
 // noteTerm records that the leader's log has a given term at an index.
@@ -129,15 +109,22 @@ func (p *position) answer(m *raftpb.Message, leaderHas entry) {
 		return
 	}
 	if m.GetReject() {
-		p.rejected(m.GetIndex())
+		p.pending.rejected(m)
 		return
 	}
 
 	at := entry{term: p.termAt(m.GetIndex()), index: m.GetIndex()}
+	reachedEmpty := p.pending.hasEmpty(p.sourceTerm, at)
+	p.pending.accepted(m, at.index > p.matched)
+	p.matched = max(p.matched, at.index)
 	if at.term == 0 {
 		return
 	}
-	reachedEmpty := p.accepted(at)
+
+	// An earlier leader's entries can follow only an entry of an earlier term.
+	if at.term == p.sourceTerm {
+		p.pending.dropBefore(p.sourceTerm)
+	}
 
 	p.lower = maxEntry(p.lower, at)
 	p.upper = maxEntry(p.upper, p.lower)
@@ -152,53 +139,6 @@ func (p *position) answer(m *raftpb.Message, leaderHas entry) {
 
 	p.known = true
 	p.upper = p.lower
-	if !p.lower.less(p.overflow) {
-		p.overflow = entry{}
-	}
-}
-
-// accepted drops the pending appends that are settled now that raft has accepted the entry at. It
-// reports whether one of them is an empty append that ends there.
-func (p *position) accepted(at entry) (reachedEmpty bool) {
-	kept := p.pending[:0]
-	for _, h := range p.pending {
-		switch {
-		case h.term != p.sourceTerm:
-			// An earlier leader's entries can follow only an entry of an earlier term.
-			if at.term != p.sourceTerm {
-				kept = append(kept, h)
-			}
-		case h.end.index <= at.index:
-			p.committed = max(p.committed, h.commit)
-			if h.empty && h.end == at {
-				reachedEmpty = true
-			}
-		case h.prev.index < p.committed:
-			// The append starts below the commit index, so raft has not accepted it.
-		default:
-			kept = append(kept, h)
-		}
-	}
-
-	p.pending = kept
-	return reachedEmpty
-}
-
-// rejected records that raft's log does not match the leader's at index. Raft therefore has not
-// accepted any earlier append of this leader that reached that index.
-func (p *position) rejected(index uint64) {
-	answered := slices.IndexFunc(p.pending, func(h pendingAppend) bool { return h.prev.index == index })
-
-	kept := p.pending[:0]
-	for i, h := range p.pending {
-		startsBeyond := h.prev.index >= index
-		reachedEarlier := i <= answered && h.end.index >= index
-		if h.term == p.sourceTerm && (startsBeyond || reachedEarlier) {
-			continue
-		}
-		kept = append(kept, h)
-	}
-	p.pending = kept
 }
 
 // campaigned records the last entry that the local raft reports in a vote or pre-vote request. An
@@ -233,7 +173,7 @@ func (p *position) appended(m *raftpb.Message) {
 // enterOwnTerm forgets the pending appends when raft campaigns or leads in the given term.
 func (p *position) enterOwnTerm(term uint64) {
 	p.pending = p.pending[:0]
-	p.overflow = entry{}
+	p.matched = 0
 	p.sourceTerm = max(p.sourceTerm, term)
 }
 
@@ -242,7 +182,6 @@ func (p *position) set(at entry) {
 	p.known = true
 	p.lower = at
 	p.upper = at
-	p.overflow = entry{}
 
 	// Appends that reach further may still be on their way to the storage.
 	p.pending = slices.DeleteFunc(p.pending, func(h pendingAppend) bool { return !at.less(h.end) })
@@ -251,11 +190,7 @@ func (p *position) set(at entry) {
 // highest returns the upper bound of the last entry, including pending appends. It is valid only if
 // known is set.
 func (p *position) highest() entry {
-	high := maxEntry(p.upper, p.overflow)
-	for _, h := range p.pending {
-		high = maxEntry(high, h.end)
-	}
-	return high
+	return maxEntry(p.upper, p.pending.highest())
 }
 
 func maxEntry(a, b entry) entry {

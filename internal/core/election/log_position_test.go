@@ -39,7 +39,8 @@ func TestTrackedBoundsOfLastLogEntryFollowAppendsAndResponses(t *testing.T) {
 		},
 		"unanswered appends raise only the upper bound": {
 			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
-			{appendMsg(1, 2, 7, 5, 10, 7, 7), true, entry{5, 10}, entry{7, 12}},
+			{appendMsg(1, 2, 7, 5, 10, 7), true, entry{5, 10}, entry{7, 11}},
+			{appendMsg(1, 2, 7, 7, 11, 7), true, entry{5, 10}, entry{7, 12}},
 			{acceptMsg(2, 1, 7, 11), true, entry{7, 11}, entry{7, 12}},
 			{acceptMsg(2, 1, 7, 12), true, entry{7, 12}, entry{7, 12}},
 		},
@@ -53,6 +54,26 @@ func TestTrackedBoundsOfLastLogEntryFollowAppendsAndResponses(t *testing.T) {
 			{appendMsg(1, 2, 7, 7, 100, 7), true, entry{5, 10}, entry{7, 101}},
 			{appendMsg(1, 2, 7, 5, 10, 7, 7), true, entry{5, 10}, entry{7, 101}},
 			{reject(7, 100), true, entry{5, 10}, entry{7, 12}},
+		},
+		"a rejection does not affect an append that follows the repair of the gap": {
+			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
+			{appendMsg(1, 2, 7, 7, 11, 7), true, entry{5, 10}, entry{7, 12}},
+			{appendMsg(1, 2, 7, 5, 10, 7), true, entry{5, 10}, entry{7, 12}},
+			{appendMsg(1, 2, 7, 7, 11, 7), true, entry{5, 10}, entry{7, 12}},
+			{reject(7, 11), true, entry{5, 10}, entry{7, 12}},
+		},
+		"an append that never reached raft is dropped when the next one is rejected": {
+			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
+			{appendMsg(1, 2, 7, 5, 10, 7), true, entry{5, 10}, entry{7, 11}},
+			{appendMsg(1, 2, 7, 7, 11, 7), true, entry{5, 10}, entry{7, 12}},
+			{reject(7, 11), true, entry{5, 10}, entry{5, 10}},
+		},
+		"an append that was overtaken on its way to raft stays pending": {
+			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
+			{appendMsg(1, 2, 7, 7, 11, 7), true, entry{5, 10}, entry{7, 12}},
+			{appendMsg(1, 2, 7, 5, 10, 7), true, entry{5, 10}, entry{7, 12}},
+			{acceptMsg(2, 1, 7, 11), true, entry{7, 11}, entry{7, 12}},
+			{acceptMsg(2, 1, 7, 12), true, entry{7, 12}, entry{7, 12}},
 		},
 		"a new leader may truncate the log": {
 			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
@@ -131,6 +152,10 @@ func TestLogPositionTrackingUsesBoundedMemory(t *testing.T) {
 	}
 	if len(p.pending) > maxPendingAppends || p.highest() != (entry{6, 1000}) {
 		t.Errorf("%d pending appends with upper bound %v, want at most maxPendingAppends and {6 1000}", len(p.pending), p.highest())
+	}
+	p.deliver(appendMsg(3, 2, 7, 5, 0))
+	if len(p.pending) > maxPendingAppends || p.highest() != (entry{6, 1000}) {
+		t.Errorf("after a new leader's append, %d are pending with upper bound %v", len(p.pending), p.highest())
 	}
 	var q position
 	for i := range uint64(100) {

@@ -23,6 +23,7 @@ type localRaft struct {
 	role         int
 	term         uint64
 	position     position
+	responses    readyResponses
 	preVoteTerm  uint64 // term of raft's last pre-vote
 	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
 	vote         claim  // last campaign to which raft gave its vote

@@ -464,6 +464,9 @@ func (w *world) pump(n *node) {
 			for _, e := range rd.CommittedEntries {
 				w.commit(n, e)
 			}
+			if n.arb != nil {
+				n.arb.Produced(rd.Messages)
+			}
 			if !leads {
 				w.send(n, msgs)
 			}
