@@ -64,6 +64,13 @@ var driverBugs = []driverBug{
 		test: "TestAnswerWaitsForTheEnginesOutput",
 	},
 	{
+		name: "the arbiter sees only the responses that are sent",
+		file: "internal/transport/stored.go",
+		old:  "e.Produced(rd.Messages)",
+		new:  "",
+		test: "TestArbiterLearnsOfResponsesThatAreNotSent",
+	},
+	{
 		name: "a follower announces a commit",
 		file: "internal/etcd/ahead/node.go",
 		old:  "status.RaftState == raft.StateLeader",
