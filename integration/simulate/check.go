@@ -48,6 +48,7 @@ type checks struct {
 	elections     electionCheck     // bound on the rounds of an election (E1)
 	holds         heldCheck         // bound on how long messages are held (E3)
 	endorsements  endorsementCheck  // each member supports one candidate per election attempt (E4)
+	logBounds     logBoundsCheck    // an idle follower publishes exactly where its log ends (E6)
 	orders        orderCheck        // totally ordered delivery and membership views (B1 to V2)
 	early         earlyCheck        // early commit and quorum reads (C1 to Q1)
 	confirms      confirmCheck      // no stale leader is confirmed (L1)
@@ -139,6 +140,9 @@ func (k *checks) sent(n *node, m *raftpb.Message) {
 
 // published records that a member published its row.
 func (k *checks) published(n *node, row *fabric.Row) { k.endorsements.published(n, row) }
+
+// idle records that a member has processed all its input, and that its raft has no Ready.
+func (k *checks) idle(n *node) { k.logBounds.idle(n) }
 
 // fromRow records that a raft acknowledgement was reconstructed from a peer's row.
 func (k *checks) fromRow(n *node, m *raftpb.Message) { k.rows.made(n, m) }

@@ -158,6 +158,24 @@ func (cs *clients) readBack(put *call) {
 	})
 }
 
+// sendBallast sends m a put of the given size for which no client waits. It writes no register, because hundreds
+// of concurrent writes would make the history too costly to check.
+func (cs *clients) sendBallast(m *member, size int) {
+	put := &call{
+		cs:     cs,
+		number: uint64(len(cs.calls) + 1),
+		key:    noKey,
+		put:    true,
+		at:     cs.c.net.Now(),
+		by:     m,
+		over:   true,
+	}
+	cs.calls = append(cs.calls, put)
+
+	cmd := command{number: put.number, key: put.key}
+	m.node.propose(put, cmd.encode(size))
+}
+
 // send passes the call to m, and reports whether m accepted it.
 func (c *call) send(m *member) bool {
 	c.by = m

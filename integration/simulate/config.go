@@ -70,6 +70,9 @@ type Config struct {
 	// Rollbacks is the number of additional faults that restart a member with a rolled-back disk.
 	// It requires RollbackDetection. The default is 0.
 	Rollbacks int
+	// Overloads is the number of additional faults in which clients send more large puts than the links
+	// carry. The default is 0.
+	Overloads int
 	// Trace, if not nil, is called for faults, elections and other notable events. See TraceTo.
 	Trace func(at time.Duration, what string)
 
@@ -126,6 +129,7 @@ func (c *Config) Validate() error {
 		c.Duration, maxSimulated)
 	check(c.Failovers >= 0 && c.Failovers <= maxFailovers, "Failovers is %d, want 0 to %d", c.Failovers, maxFailovers)
 	check(c.Rollbacks >= 0 && c.Rollbacks <= maxRollbacks, "Rollbacks is %d, want 0 to %d", c.Rollbacks, maxRollbacks)
+	check(c.Overloads >= 0 && c.Overloads <= maxOverloads, "Overloads is %d, want 0 to %d", c.Overloads, maxOverloads)
 	check(c.RollbackDetection || c.Rollbacks == 0, "Rollbacks requires RollbackDetection")
 	check(c.Audit || !c.Strict, "Strict requires Audit")
 	check(c.Proposals >= 0, "Proposals is %d, want 0 (default: 1000) or more", c.Proposals)

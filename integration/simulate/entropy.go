@@ -49,6 +49,7 @@ const (
 	streamKernels   = 1<<32 + 1
 	streamReadBacks = 1<<32 + 2
 	streamRollbacks = 1<<32 + 3
+	streamOverloads = 1<<32 + 4
 	streamPairs     = 1 << 33 // plus lowerID<<16 + higherID
 	streamKeys      = 1 << 41 // plus memberID<<20 + incarnation
 	streamSynthetic = 1 << 40 // plus memberID<<20 + incarnation

@@ -16,7 +16,7 @@ import (
 // invariantRuns returns runs with the defaults of etcd-dv in every cluster size, and runs with each departure.
 func invariantRuns() (runs []Config) {
 	for i := range *testSeeds {
-		defaults := Config{Seed: *firstSeed + uint64(i), Options: engine.Defaults(), Failovers: 2}
+		defaults := Config{Seed: *firstSeed + uint64(i), Options: engine.Defaults(), Failovers: 2, Overloads: 1}
 		for _, members := range testMembers {
 			defaults.Members = members
 			runs = append(runs, defaults)

@@ -31,7 +31,7 @@ func run(t testing.TB, cfg Config) *Report {
 // of a check or the prefix of several.
 var invariants = []string{
 	"F1", "F2", "F3", "R1",
-	"E1", "E2", "E3", "E4",
+	"E1", "E2", "E3", "E4", "E6",
 	"B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2",
 	"C1", "C2", "C3", "C4", "C7", "Q1", "L1", "X1",
 	"H1", "H4", "H11", "I1", "A2", "health", "raft", "linearizable",

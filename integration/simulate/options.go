@@ -69,6 +69,7 @@ func (c *Config) flags() string {
 	addIf(c.Ordered, "--ordered")
 	addIf(c.Strict, "--strict")
 	addIf(c.Mixed, "--mixed")
+	addIf(c.Overloads != DefaultOverloads, fmt.Sprintf("--overloads=%d", c.Overloads))
 	return strings.Join(flags, " ")
 }
 

@@ -183,6 +183,12 @@ var plants = []plant{
 			return &doubleEndorser{memberEngine: e, id: n.m.id}
 		}),
 	},
+	{check: checkE6, name: "the arbiter sees only the last MsgAppResp of a Ready", members: 3, put: func(cfg *Config) {
+		cfg.Elections = election.On
+		cfg.Overloads = 1
+		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return hiddenResponses{memberEngine: e} }
+		cfg.hooks.schedule = func(faults []Fault) []Fault { return faults[len(faults)-1:] }
+	}},
 	{
 		check:   checkElections,
 		name:    "the term that a member publishes decreases",
@@ -290,6 +296,15 @@ func onViews(put func(cfg *Config)) func(cfg *Config) {
 		cfg.Elections = election.On
 		put(cfg)
 	}
+}
+
+// hiddenResponses is an engine that is not shown the messages that etcd omits from a Ready.
+type hiddenResponses struct{ memberEngine }
+
+func (h hiddenResponses) Ready(now endpoint.Instant, rd *raft.Ready) {
+	without := *rd
+	without.Messages = nil
+	h.memberEngine.Ready(now, &without)
 }
 
 // unendorsedCampaigns is an engine that makes members 1 and 2 campaign as soon as an election

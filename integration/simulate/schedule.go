@@ -101,6 +101,7 @@ func (c *cluster) schedule(end time.Duration) []Fault {
 
 	faults = append(faults, c.failovers(end)...)
 	faults = append(faults, c.rollbacks(end)...)
+	faults = append(faults, c.overloads(end)...)
 
 	if h := c.cfg.hooks.schedule; h != nil {
 		faults = h(faults)
@@ -173,11 +174,7 @@ func (s *injection) begin() (end func()) {
 }
 
 func kindOf(name string) *kind {
-	if name == failovers.name {
-		return &failovers
-	}
-
-	for _, of := range [][]kind{kinds, rollbackKinds} {
+	for _, of := range [][]kind{kinds, rollbackKinds, {failovers, overloads}} {
 		for i := range of {
 			if of[i].name == name {
 				return &of[i]

@@ -8,6 +8,9 @@ import (
 // keys is the number of registers.
 const keys = 6
 
+// noKey is the key of a put that writes no register.
+const noKey = keys
+
 // state is the replicated state machine. Each register holds the number of the last put to it.
 type state struct {
 	value [keys]uint64
@@ -51,7 +54,7 @@ func (cmd *command) encode(size int) []byte {
 }
 
 func decodeCommand(b []byte) (cmd command, err error) {
-	if len(b) < commandLen || b[8] >= keys {
+	if len(b) < commandLen || b[8] > noKey {
 		return cmd, fmt.Errorf("entry of %d bytes is not a valid command", len(b))
 	}
 	return command{number: binary.LittleEndian.Uint64(b), key: b[8]}, nil
@@ -66,4 +69,8 @@ func (s *state) digest() uint64 {
 	return d
 }
 
-func (s *state) apply(cmd command) { s.value[cmd.key] = cmd.number }
+func (s *state) apply(cmd command) {
+	if cmd.key != noKey {
+		s.value[cmd.key] = cmd.number
+	}
+}

@@ -76,6 +76,8 @@ fault schedule that still fails. See docs/research/simulator.md for what is simu
 	f.IntVar(&o.failover, "failovers", -1,
 		"number of additional elections during which nominees crash (default 2, or 0 with --elections=off)")
 	f.IntVar(&o.config.Rollbacks, "rollbacks", 0, "number of disk rollbacks to inject")
+	f.IntVar(&o.config.Overloads, "overloads", simulate.DefaultOverloads,
+		"number of periods in which clients send more large puts than the links carry")
 	f.StringSliceVar(&o.disable, "disable", nil,
 		"features to turn off: any of "+strings.Join(simulate.FeatureNames(), ", "))
 	f.BoolVar(&o.config.Ordered, "ordered", o.config.Ordered,
