@@ -26,8 +26,9 @@ const (
 	// FabricRelay is the route to a peer through other members. It cannot be listed in
 	// Config.Fabrics.
 	FabricRelay = "relay"
-	// FabricBulk carries the bulk lane on TCP connections without Config.Priority, and exists only if
-	// that is set. It is never a route, and cannot be listed in Config.Fabrics.
+	// FabricBulk consists of further TCP connections. If Config.Priority is set, they lack it and carry the bulk
+	// lane. Otherwise only raftdv.Node and etcd-dv have them, for large entries. It is never a route, and cannot
+	// be listed in Config.Fabrics.
 	FabricBulk = "bulk"
 )
 

@@ -155,6 +155,8 @@ type nodeOptions struct {
 	wrap   func(http.Handler) http.Handler // wraps the transport's handler
 	core   zapcore.Core                    // replaces the test's log
 	logged func(zapcore.Entry) error       // called for log entries at warning level and above
+
+	accepted func(net.Conn) net.Conn // wraps each connection that the node accepts
 }
 
 // newNode returns a node that is listening but not started.
@@ -177,7 +179,7 @@ func (n *node) listen(t testing.TB, addr string, o nodeOptions) {
 	}
 
 	l := peertest.ListenLikeEtcd(t, scheme, addr, o.tls)
-	n.conns = &connTracker{Listener: l}
+	n.conns = &connTracker{Listener: l, wrap: o.accepted}
 	n.listener = n.conns
 	n.url = scheme + "://" + l.Addr().String()
 	if o.unix != "" {
@@ -326,6 +328,7 @@ func acceptMsg(from, to, term, index uint64) *raftpb.Message {
 // connTracker is a listener that records accepted connections so that a test can close them.
 type connTracker struct {
 	net.Listener
+	wrap    func(net.Conn) net.Conn // may be nil
 	mu      sync.Mutex
 	conns   []net.Conn
 	resumed chan struct{} // if not nil, Accept waits until it is closed
@@ -344,6 +347,9 @@ func (l *connTracker) Accept() (net.Conn, error) {
 
 	if resumed != nil {
 		<-resumed
+	}
+	if l.wrap != nil {
+		c = l.wrap(c)
 	}
 	return c, nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/internal/base/chans"
 )
 
-// A TCP connection has one priority, and snapshots must not share that of the control stream. Between
-// members that both have a Config.Bulk, each direct control stream is therefore accompanied by a bulk
+// Large transfers must share neither the priority of the control stream nor its fate. Between members
+// that both have a Config.Bulk, each direct control stream is therefore accompanied by a bulk
 // connection without the priority. It has no handshake of its own. The member that has dialed the
 // control stream requests it with that stream's authentication message, and it ends with that stream.
 // Its failures say nothing about the peer.

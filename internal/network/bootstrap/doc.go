@@ -74,7 +74,7 @@
 // # Priorities
 //
 // With [Config].Priority, control streams and relay connections carry that socket priority. A request
-// with the header X-Dv-Bulk opens a connection without it, for snapshots; see bulk.go.
+// with the header X-Dv-Bulk opens a connection without it, for large transfers; see bulk.go.
 //
 // # Limits
 //

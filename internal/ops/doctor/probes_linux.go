@@ -102,8 +102,8 @@ var probes = []probe{
 		about: fmt.Sprintf("socket buffers of %d KiB", socketBufferSize>>10),
 		check: checkBuffers,
 		remedy: fmt.Sprintf("run sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d, "+
-			"and persist it in /etc/sysctl.d; otherwise large values replicate more slowly than with "+
-			"--dv-fabrics=stream, which in turn recovers more slowly from loss and cuts", socketBufferSize),
+			"and persist it in /etc/sysctl.d; otherwise datagrams are lost under heavy load, and large values "+
+			"replicate slowly wherever they cannot use TCP, as with ordered delivery", socketBufferSize),
 	},
 	{
 		name:   pathMTU,
