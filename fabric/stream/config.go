@@ -61,7 +61,8 @@ type Config struct {
 	// be short.
 	Bulk bool
 	// Ticks, if not nil, replaces the port's timer for keep-alives and timeouts, so that a program needs
-	// only one. It must deliver at least one tick per KeepAlive, and four per timeout.
+	// only one. It must deliver at least one tick per KeepAlive, and four per timeout. With Bulk, two per
+	// TicketTimeout suffice.
 	Ticks <-chan time.Time
 	// Detached, if not nil, is called with a [*ConnError] when a connection has closed. It is
 	// called without locks held, before the done channel from AttachSend or AttachReceive is
@@ -183,7 +184,11 @@ func (c Config) Validate() error {
 
 // tick returns the interval between timeout checks.
 func (c *Config) tick() time.Duration {
-	return max(minTick, min(c.KeepAlive, c.TicketTimeout/ticksPerTimeout, c.IdleTimeout/ticksPerTimeout))
+	perTicket := c.TicketTimeout / ticksPerTimeout
+	if c.Bulk {
+		perTicket = c.TicketTimeout / 2
+	}
+	return max(minTick, min(c.KeepAlive, perTicket, c.IdleTimeout/ticksPerTimeout))
 }
 
 // A Session describes a connection, as established by the caller's handshake.

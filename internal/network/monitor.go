@@ -94,7 +94,7 @@ func (l *Links) heardWithin(heard time.Time, timeout time.Duration) bool {
 // sample passes the statistics of the links in use on f to the router, which compares the fabrics.
 func (l *Links) sample(f *Fabric) {
 	reporter, ok := f.Port.(fabric.StatsReporter)
-	if !ok || f == l.relay {
+	if !ok || f == l.relay || f == l.bulk {
 		return
 	}
 

@@ -187,7 +187,7 @@ func (r *receiver) Resolve(settled []fabric.Resolution) {
 		for i := range settled {
 			s := &settled[i]
 			if r.port.Name == mesh.FabricBulk && s.Lane == fabric.LaneAppend && !s.Acked() {
-				e.BulkLost(now, s.To, s.Ticket)
+				e.LostOnBulk(now, s.To, s.Ticket)
 				continue
 			}
 

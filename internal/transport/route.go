@@ -46,9 +46,8 @@ func (rt *router) bulkLinkChanged(p *peer, s fabric.LinkState) {
 	rt.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.BulkLink(now, p.member, s.Up) })
 
 	if errors.Is(s.Err, fabric.ErrTimeout) {
-		p.metrics.Fallback(metrics.FallbackTimeout)
 		rt.notifier.post(func(time.Time) {
-			rt.lg.Info("the connection for large messages has stalled; they take the peer's route for a while",
+			rt.lg.Info("closed the connection for large messages because the peer has stopped acknowledging them",
 				rt.idField(), slog.String("remote-peer-id", p.member.String()), slog.Any("error", s.Err))
 		})
 	}

@@ -63,8 +63,8 @@ func (b *backlog) awaitsPort() bool { return b.sentBytes >= largeAppend }
 // busy reports whether appends are waiting, or the port will report on some.
 func (b *backlog) busy() bool { return len(b.waiting) > 0 || b.awaitsPort() }
 
-// hasRoom reports whether the port would probably take another append.
-func (b *backlog) hasRoom() bool { return !b.full && b.sentBytes < maxSentBytes }
+// isReady reports whether an append waits that the port would probably take.
+func (b *backlog) isReady() bool { return len(b.waiting) > 0 && !b.full && b.sentBytes < maxSentBytes }
 
 // isDrained reports whether the reasons for queueing have passed. The port's ack is not enough for that, because
 // it precedes the delivery, which a small append on another port could overtake.
@@ -90,12 +90,13 @@ func (b *backlog) take() *raftpb.Message {
 }
 
 // record notes that m is being given to the port, and returns its ticket, which may be 0. Followers that are sent
-// the same entries get the same ticket, which lets them share a frame.
-func (b *backlog) record(m *raftpb.Message, size int) (ticket uint64) {
+// the same large append get the same ticket, which lets them share a frame.
+func (b *backlog) record(m *raftpb.Message) (ticket uint64) {
 	if len(m.Entries) == 0 {
 		return 0
 	}
 
+	size := wire.EntriesSize(m)
 	b.sentBytes += size
 	b.unticketed += size
 	if b.unticketed >= largeAppend {

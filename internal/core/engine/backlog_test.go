@@ -125,7 +125,7 @@ func TestBacklogWaitsForRoomInThePort(t *testing.T) {
 
 func TestBacklogLeavesAFailedBulkPort(t *testing.T) {
 	for name, fail := range map[string]func(*testEngine, *Frame){
-		"lost":      func(e *testEngine, f *Frame) { e.BulkLost(e.now(), 2, f.Ticket) },
+		"lost":      func(e *testEngine, f *Frame) { e.LostOnBulk(e.now(), 2, f.Ticket) },
 		"refused":   func(e *testEngine, f *Frame) { e.Refused(e.now(), f, false) },
 		"link down": func(e *testEngine, _ *Frame) { e.BulkLink(e.now(), 2, false) },
 	} {
@@ -159,7 +159,8 @@ func TestBacklogIsDiscardedWhenItIsUseless(t *testing.T) {
 		"rejection":       {happens: func(e *testEngine) { e.answer(12, true) }},
 		"stale rejection": {happens: func(e *testEngine) { e.answer(10, true) }, kept: true},
 		"later term":      {happens: func(e *testEngine) { e.send(laterTerm) }},
-		"leader resigns":  {happens: func(e *testEngine) { e.SoftState(e.now(), &raft.SoftState{}) }},
+		// A leader that has removed itself must still announce that commit.
+		"leader resigns":  {happens: func(e *testEngine) { e.SoftState(e.now(), &raft.SoftState{}) }, kept: true},
 		"pause":           {happens: func(e *testEngine) { e.Pause(2, true) }},
 		"lost heartbeat":  {happens: func(e *testEngine) { e.Settled(e.now(), 2, 0, true) }, kept: true},
 		"change of route": {happens: func(e *testEngine) { e.Link(e.now(), 2, udp, false) }, kept: true},
@@ -197,7 +198,7 @@ func TestProposalsFollowALargeOneOnTheBulkPort(t *testing.T) {
 	wantPort(100, udp)
 
 	large = wantPort(bulkBytes, bulk)
-	e.BulkLost(e.now(), 2, large.Ticket)
+	e.LostOnBulk(e.now(), 2, large.Ticket)
 	e.pass(ms)
 	if again := e.resent(); len(again) != 1 || again[0].By != udp || again[0].Proposal.Number != large.Proposal.Number {
 		t.Errorf("resent %+v, want the lost proposal on the route", again)
@@ -225,7 +226,7 @@ func TestNoAppendOvertakesAnotherOne(t *testing.T) {
 			}
 			if rng.IntN(200) == 0 {
 				link.ports[bulk] = slowPort{total: link.ports[bulk].total}
-				link.BulkLost(link.now(), 3, 0)
+				link.LostOnBulk(link.now(), 3, 0)
 				link.at += bulkBackoff - 50*ms
 			}
 			g.lead(true)

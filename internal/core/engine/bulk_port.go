@@ -3,8 +3,6 @@ package engine
 import (
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/raftdv/dv/internal/network/reach"
 )
 
@@ -36,25 +34,4 @@ func (v *env) bulkPort(p *peer) int {
 	return route
 }
 
-// portFor returns the port for the message m of the given size to p, or NoCarrier.
-func (v *env) portFor(p *peer, m *raftpb.Message, size int) int {
-	// A client that has given up a large write may write the key again. That write must not arrive first.
-	followsLarge := p.bulk.proposals > 0 && m.GetType() == raftpb.MsgProp
-	if size < bulkBytes && !followsLarge {
-		return p.reach.RouteFor(size)
-	}
-	return v.portThatFits(p, v.bulkPort(p), size)
-}
-
-// portThatFits returns port, which is the bulk port or the route to p, or another one if the message is too large.
-func (v *env) portThatFits(p *peer, port, size int) int {
-	if v.isBulk(port) && size <= v.maxFrame {
-		return port
-	}
-	return p.reach.RouteFor(size)
-}
-
 func (v *env) isBulk(port int) bool { return v.cfg.BulkPort != 0 && port == v.cfg.BulkPort }
-
-// avoidBulk records that the bulk port has lost a frame for p.
-func (v *env) avoidBulk(p *peer) { p.bulk.avoidUntil = v.now + bulkBackoff }

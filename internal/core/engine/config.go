@@ -21,7 +21,7 @@ type Config struct {
 	// Ports lists this member's ports in order of preference. One of them must be the stream port.
 	Ports []reach.Fabric
 	// BulkPort, unless it is 0, is the number of one more port, which is for large messages and is never a route
-	// (bulk_port.go). It has the stream port's MaxFrame. The caller must call BulkLink and BulkLost.
+	// (bulk_port.go). It has the stream port's MaxFrame. The caller must call BulkLink and LostOnBulk.
 	BulkPort int
 	// Rafthttp is true if raft messages can fall back to etcd's own HTTP transport when no port
 	// reaches a peer. That transport carries only raft messages, and no rows.

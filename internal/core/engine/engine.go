@@ -184,6 +184,7 @@ func (e *Engine) distribute(out election.Output) {
 		e.leaders.toRaft(m)
 		e.positions.toRaft(m)
 		e.early.toRaft(m)
+		e.flow.toRaft(m)
 		e.out.toRaft(m)
 	}
 

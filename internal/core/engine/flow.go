@@ -74,8 +74,11 @@ func (w *flow) routeChanged(p *peer) {
 func (w *flow) beginBatch(msgs []*raftpb.Message, dst []Frame) []Frame {
 	for _, m := range msgs {
 		if wire.ShowsTerm(m) && m.GetTerm() > w.term {
+			// The appends of an earlier term would only delay the next leader's.
 			w.term = m.GetTerm()
-			w.stepDown()
+			for _, s := range w.byPeer.states {
+				s.reset()
+			}
 		}
 
 		// With ordered delivery, raft limits what is in flight, and ordered frames would overtake queued ones.
@@ -155,7 +158,7 @@ func (w *flow) frame(f *Frame, p *peer, m *raftpb.Message) (needed bool) {
 		return false
 	case s.backlog.queued:
 		s.backlog.add(m)
-		w.wake(p)
+		w.wakeIfReady(&s.backlog)
 		return false
 	}
 
@@ -163,26 +166,32 @@ func (w *flow) frame(f *Frame, p *peer, m *raftpb.Message) (needed bool) {
 	return true
 }
 
-// frameAppend fills in f for the append m, and records that it is in flight on port.
+// frameAppend fills in f for the append m, and records that it is in flight on port, which is the
+// route or the bulk port.
 func (w *flow) frameAppend(f *Frame, p *peer, m *raftpb.Message, port int) {
-	size, shareable := wire.MaxSize(m)
-	f.To = p.id
-	f.By = w.portThatFits(p, port, size)
-	f.M = m
-	f.Shareable = shareable
+	w.fillFrame(f, p, m)
 	if f.By == NoCarrier {
 		return
 	}
+	if w.isBulk(port) {
+		f.By = port
+	}
 
-	w.label(f)
 	b := &w.byPeer.of(p.id).backlog
 	b.port = port
-	f.Ticket = b.record(m, size)
+	f.Ticket = b.record(m)
 }
 
-// wake makes Engine.Next look at the backlog of p.
+// wake makes Engine.Next look at the backlog of p, after its port may have changed.
 func (w *flow) wake(p *peer) {
-	if b := &w.byPeer.of(p.id).backlog; b.queued {
+	if w.byPeer.of(p.id).backlog.queued {
+		w.outbox.backlogs = true
+	}
+}
+
+// wakeIfReady makes Engine.Next look at b if it can take an append from there.
+func (w *flow) wakeIfReady(b *backlog) {
+	if b.isReady() {
 		w.outbox.backlogs = true
 	}
 }
@@ -199,8 +208,7 @@ func (w *flow) nextQueued() *Frame {
 		w.choosePort(p, b)
 
 		// The followers take turns.
-		ready := len(b.waiting) > 0 && b.hasRoom()
-		if ready && (least == nil || b.sentBytes < least.sentBytes) {
+		if b.isReady() && (least == nil || b.sentBytes < least.sentBytes) {
 			chosen = p
 			least = b
 		}
@@ -226,13 +234,6 @@ func (w *flow) choosePort(p *peer, b *backlog) {
 	}
 }
 
-// stepDown discards the appends of a leadership that has ended. They would delay the next election.
-func (w *flow) stepDown() {
-	for _, s := range w.byPeer.states {
-		s.reset()
-	}
-}
-
 // pause discards the appends for a peer to which nothing may be sent.
 func (w *flow) pause(p *peer) { w.byPeer.of(p.id).reset() }
 
@@ -250,7 +251,7 @@ func (w *flow) toRaft(m *raftpb.Message) {
 	switch {
 	case !m.GetReject():
 		s.backlog.accept(m.GetIndex())
-		w.wake(p)
+		w.wakeIfReady(&s.backlog)
 	case m.GetIndex() > s.backlog.accepted && !s.backlog.rejecting:
 		// Raft goes back. The follower also rejects the later appends that the port holds, which is no news.
 		s.backlog.rejecting = true
@@ -271,6 +272,13 @@ func (w *flow) refused(p *peer, f *Frame, full bool) (known bool) {
 			b.requeue(i)
 		}
 
+		// The follower will reject a later append, and so reveal the gap. See beginBatch.
+		if w.cfg.Ordered {
+			b.waiting = nil
+			b.queued = false
+			s.appends.cut(f.M.GetIndex())
+		}
+
 		// The next ack makes room. An append without entries is not missed.
 		if full && b.awaitsPort() {
 			b.full = true
@@ -279,7 +287,7 @@ func (w *flow) refused(p *peer, f *Frame, full bool) (known bool) {
 	}
 
 	// A proposal waits for room by itself, and says nothing about the appends.
-	if w.isBulk(f.By) && f.Proposal.Number != 0 {
+	if w.isBulk(f.By) && f.M.GetType() == raftpb.MsgProp {
 		return true
 	}
 
@@ -290,7 +298,10 @@ func (w *flow) refused(p *peer, f *Frame, full bool) (known bool) {
 
 // bulkLost records that the bulk port has lost a frame for p. The appends are sent again on the route.
 func (w *flow) bulkLost(p *peer) {
-	w.avoidBulk(p)
+	p.bulk.avoidUntil = w.now + bulkBackoff
+	if b := &w.byPeer.of(p.id).backlog; b.queued && w.isBulk(b.port) {
+		b.requeue(0)
+	}
 	w.wake(p)
 }
 
@@ -299,7 +310,7 @@ func (w *flow) settled(p *peer, ticket uint64, lost bool) {
 	s := w.byPeer.of(p.id)
 	if ticket != 0 {
 		s.backlog.settle(ticket)
-		w.wake(p)
+		w.wakeIfReady(&s.backlog)
 	}
 
 	// The frame may have been an append even if it has no ticket, unless the appends take another port.

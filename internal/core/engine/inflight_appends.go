@@ -93,3 +93,8 @@ func dropPrefix(m *raftpb.Message, entries uint64) *raftpb.Message {
 func (a *appends) lost() {
 	a.term = 0
 }
+
+// cut records that the entries after index are not in flight after all.
+func (a *appends) cut(index uint64) {
+	a.end = min(a.end, index)
+}

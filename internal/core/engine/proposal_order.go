@@ -48,11 +48,12 @@ func (q *Proposals) sendInOrder(p *peer, f *Frame) bool {
 		return false
 	}
 
-	f.Ticket, f.Proposal = q.keep(p, f.M, f.By)
+	f.Ticket, f.Proposal = q.keep(p, f.M)
 	if f.Ticket == 0 {
 		return false
 	}
 	f.M = q.message(q.inFlight[f.Ticket])
+	q.choosePort(f)
 	return true
 }
 

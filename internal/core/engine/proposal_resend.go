@@ -92,9 +92,9 @@ func newProposals(env *env, retries *Retries) *Proposals {
 	return &Proposals{env: env, retries: retries, inFlight: map[uint64]*proposal{}, nextAt: never, releaseAt: never}
 }
 
-// keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy,
-// which takes port. The ticket is 0 if m cannot be tracked, in which case it is sent once and without a number.
-func (q *Proposals) keep(p *peer, m *raftpb.Message, port int) (ticket uint64, first wire.ProposalHeader) {
+// keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy.
+// The ticket is 0 if m cannot be tracked, in which case it is sent once and without a number.
+func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.ProposalHeader) {
 	// A resent copy could not be deduplicated.
 	if p.incarnation == 0 || !p.features.Proposals {
 		return 0, first
@@ -107,7 +107,7 @@ func (q *Proposals) keep(p *peer, m *raftpb.Message, port int) (ticket uint64, f
 
 	first = q.header(prop)
 	first.Receiver = 0 // Any incarnation may accept the first copy.
-	return q.addCopy(prop, port), first
+	return q.addCopy(prop), first
 }
 
 // newProposal assigns a number to m. It returns nil if the limits do not allow tracking it.
@@ -143,18 +143,34 @@ func (q *Proposals) header(prop *proposal) wire.ProposalHeader {
 	}
 }
 
-// addCopy registers a new copy of a proposal as in flight on port.
-func (q *Proposals) addCopy(prop *proposal, port int) (ticket uint64) {
+// addCopy registers a new copy of a proposal as in flight.
+func (q *Proposals) addCopy(prop *proposal) (ticket uint64) {
 	q.last++
 	ticket = wire.ProposalTickets.Ticket(q.last)
 	q.inFlight[ticket] = prop
 	prop.copies++
-
-	if q.isBulk(port) && prop.size >= bulkBytes && prop.bulkTicket == 0 {
-		prop.bulkTicket = ticket
-		prop.to.bulk.proposals++
-	}
 	return ticket
+}
+
+// choosePort moves the frame of a large proposal to the bulk port, provided that it can be resent from there.
+func (q *Proposals) choosePort(f *Frame) {
+	prop := q.inFlight[f.Ticket]
+	if prop == nil {
+		return
+	}
+
+	// A client that has given up a large write may write the key again. That write must not arrive first.
+	large := prop.size >= bulkBytes
+	link := &prop.to.bulk
+	if (!large && link.proposals == 0) || !q.isBulk(q.bulkPort(prop.to)) {
+		return
+	}
+
+	f.By = q.cfg.BulkPort
+	if large && prop.bulkTicket == 0 {
+		prop.bulkTicket = f.Ticket
+		link.proposals++
+	}
 }
 
 // endCopy records that a copy is no longer in flight. If it was the last one and none was
@@ -202,7 +218,7 @@ func (q *Proposals) await(p *peer, m *raftpb.Message) {
 		return // Waiting would not help.
 	}
 
-	if ticket, _ := q.keep(p, m, NoCarrier); ticket != 0 {
+	if ticket, _ := q.keep(p, m); ticket != 0 {
 		q.refused(ticket)
 	}
 }
@@ -407,8 +423,9 @@ func (q *Proposals) resend(prop *proposal) bool {
 	if f.By == NoCarrier {
 		return false
 	}
-	f.Ticket = q.addCopy(prop, f.By)
+	f.Ticket = q.addCopy(prop)
 	f.Proposal = q.header(prop)
+	q.choosePort(f)
 	q.outbox.queue(Action{Frame: f})
 	return true
 }

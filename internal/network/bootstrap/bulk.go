@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"time"
 
 	"golang.org/x/time/rate"
 
@@ -20,6 +21,12 @@ const (
 	bulkHeader = "X-Dv-Bulk"
 	// BulkOffer is the key in Config.Offers by which a member announces bulk connections.
 	BulkOffer = "bulk"
+)
+
+// These constants bound the pause after a failed attempt to open a bulk connection.
+const (
+	minBulkBackoff = 50 * time.Millisecond
+	maxBulkBackoff = 5 * time.Second
 )
 
 // offersBulk reports whether s is open, and the member at its other end uses bulk connections.
@@ -45,6 +52,7 @@ func (p *Peer) WantsBulk() bool {
 // bulkLoop keeps a bulk connection open on which this member receives from the peer.
 func (p *Peer) bulkLoop() {
 	limit := rate.NewLimiter(p.l.cfg.DialLimit, 1)
+	var backoff time.Duration
 	for limit.Wait(p.ctx) == nil {
 		control, h := p.authentication()
 		if !control.offersBulk() {
@@ -52,8 +60,20 @@ func (p *Peer) bulkLoop() {
 			continue
 		}
 
-		if err := p.receiveBulk(control, h); err != nil {
-			p.lg.Debug("failed to open a bulk connection", slog.Any("error", err))
+		err := p.receiveBulk(control, h)
+		if err == nil {
+			backoff = 0
+			continue
+		}
+		p.lg.Debug("failed to open a bulk connection", slog.Any("error", err))
+
+		// The control stream may outlive the ability to dial, as when a certificate expires.
+		backoff = min(max(2*backoff, minBulkBackoff), maxBulkBackoff)
+		select {
+		case <-time.After(backoff):
+		case <-control.done:
+			backoff = 0
+		case <-p.ctx.Done():
 		}
 	}
 }
