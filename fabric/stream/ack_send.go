@@ -44,9 +44,14 @@ func (a *acker) init(c *recvConn) {
 func (a *acker) open(o *preface) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
+	every := uint64(ackEvery)
+	if a.c.p.cfg.Bulk {
+		every = bulkAckEvery
+	}
 	for l := range o.lane {
 		a.threshold[l] = lanePreface{
-			window: min(ackEvery, max(1, o.lane[l].window/4)),
+			window: min(every, max(1, o.lane[l].window/4)),
 			frames: max(1, o.lane[l].frames/8),
 		}
 		a.sent.lane[l].next = o.lane[l].next

@@ -110,6 +110,8 @@ const (
 	resolveBatch = 512
 	// ackEvery is the number of unacknowledged bytes in one lane that triggers an immediate ack.
 	ackEvery = 64 << 10
+	// bulkAckEvery replaces ackEvery with Config.Bulk, whose windows do not shrink.
+	bulkAckEvery = 512 << 10
 	// rowWindow is the maximum number of unacknowledged rows on a connection. rowAckEvery is the
 	// number of rows that triggers an immediate ack.
 	rowWindow   = 16
