@@ -88,7 +88,7 @@ var rollbackVotePlants = []plant{
 		return withheldVotes{memberEngine: e, c: n.c}
 	}),
 	votePlant(checkNotWithheld, "an intact member believes that it was rolled back", func(n *node, e memberEngine) memberEngine {
-		n.c.cfg.hooks.mute = map[string]bool{checkBlameless: true, checkH4: true}
+		n.c.cfg.hooks.mute = map[string]bool{checkBlameless: true, checkH4: true, checkE6: true}
 		if n.m.rollback != nil {
 			return e
 		}
