@@ -59,6 +59,11 @@ type Fabric struct {
 	session session.Port
 }
 
+func (f *Fabric) hasLargeBuffer() bool {
+	port, ok := f.Port.(interface{ HasLargeBuffer() bool })
+	return ok && port.HasLargeBuffer()
+}
+
 // Fabrics returns the member's fabrics in order of preference. The stream fabric is always among
 // them. The relay and bulk fabrics follow, if they exist. The result must not be modified.
 func (l *Links) Fabrics() []*Fabric { return l.fabrics }
@@ -80,11 +85,12 @@ func (l *Links) RouterPorts() []reach.Fabric {
 	var ports []reach.Fabric
 	for _, f := range l.routable() {
 		ports = append(ports, reach.Fabric{
-			Unlisted:  l.isUnlisted(f),
-			Relay:     f == l.relay,
-			Stream:    f == l.stream,
-			Datagrams: f.Name == FabricUDP,
-			MaxFrame:  f.MaxFrame,
+			Unlisted:    l.isUnlisted(f),
+			Relay:       f == l.relay,
+			Stream:      f == l.stream,
+			Datagrams:   f.Name == FabricUDP,
+			LargeBuffer: f.hasLargeBuffer(),
+			MaxFrame:    f.MaxFrame,
 		})
 	}
 	return ports

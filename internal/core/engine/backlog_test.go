@@ -4,9 +4,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/network/reach"
 )
 
 // sizedAppend returns an append of term 3 to member 2 with the entry after index, which has the given size.
@@ -96,6 +99,27 @@ func TestLargeAppendsKeepARouteThatIsFasterThanTCP(t *testing.T) {
 	}, 2)
 	e.BulkLink(e.now(), 2, true)
 	e.wantHops(batch(sizedAppend(10, 1<<20)), hop{udp, 10})
+}
+
+func TestDistantFollowerKeepsDatagramsWithALargeBuffer(t *testing.T) {
+	for _, c := range []struct {
+		largeBuffer bool
+		rtt         time.Duration
+		want        int
+	}{
+		{largeBuffer: true, rtt: distantRTT, want: udp},
+		{largeBuffer: true, rtt: distantRTT - ms, want: bulk},
+		{largeBuffer: false, rtt: distantRTT, want: bulk},
+	} {
+		e := newBulkEngine(t, 1, 2)
+		e.cfg.Ports[udp].LargeBuffer = c.largeBuffer
+		e.Sample(e.now(), 2, udp, reach.Sample{RTT: c.rtt})
+		e.wantHops(batch(sizedAppend(10, 1<<20)), hop{c.want, 10})
+
+		// The queue that the appends cause does not move them.
+		e.Sample(e.now(), 2, udp, reach.Sample{RTT: time.Second})
+		e.wantHops(batch(sizedAppend(11, 1<<20)), hop{c.want, 11})
+	}
 }
 
 func TestBacklogWaitsForRoomInThePort(t *testing.T) {

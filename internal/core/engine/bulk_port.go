@@ -1,13 +1,13 @@
 package engine
 
-import (
-	"time"
-
-	"github.com/raftdv/dv/internal/network/reach"
-)
+import "time"
 
 // bulkBackoff is how long a peer's large messages take its route after the bulk port has lost one of them.
 const bulkBackoff = 10 * time.Second
+
+// distantRTT is the round-trip time from which datagrams with a large buffer are preferred to the bulk port. Linux
+// limits TCP's send buffer to 4 MiB by default, which then allows only half of their throughput.
+const distantRTT = 150 * time.Millisecond
 
 // A bulkLink is the link to a peer on Config.BulkPort.
 //
@@ -20,18 +20,23 @@ type bulkLink struct {
 	proposals  int // large ones in flight
 }
 
-// bulkPort returns the port for large messages to p, or NoCarrier.
-func (v *env) bulkPort(p *peer) int {
-	route := p.route()
-	if route == reach.None || !p.bulk.up || v.now < p.bulk.avoidUntil {
-		return route
+// canUseBulk reports whether messages to p may take the bulk port.
+func (v *env) canUseBulk(p *peer) bool {
+	if !p.hasRoute() || !p.bulk.up || v.now < p.bulk.avoidUntil {
+		return false
 	}
 
 	// Shared memory and RDMA are faster than TCP, and a relay means that there is no direct link.
-	if f := &v.cfg.Ports[route]; f.Datagrams || f.Stream {
-		return v.cfg.BulkPort
+	route := &v.cfg.Ports[p.route()]
+	return route.Datagrams || route.Stream
+}
+
+// prefersBulk reports whether large messages to p should take the bulk port.
+func (v *env) prefersBulk(p *peer) bool {
+	if !v.canUseBulk(p) {
+		return false
 	}
-	return route
+	return !v.cfg.Ports[p.route()].LargeBuffer || p.reach.RTT() < distantRTT
 }
 
 func (v *env) isBulk(port int) bool { return v.cfg.BulkPort != 0 && port == v.cfg.BulkPort }

@@ -224,14 +224,19 @@ func (w *flow) nextQueued() *Frame {
 
 // choosePort moves a follower's queued appends to the port that suits them.
 func (w *flow) choosePort(p *peer, b *backlog) {
-	port := w.bulkPort(p)
-
-	// The route goes on sending what it holds, so on a slow link the copies would cost more than they gain.
-	tooLate := w.isBulk(port) && b.sentBytes > backlogBytes
-	if port != b.port && !tooLate {
-		b.requeue(0)
-		b.port = port
+	port := p.route()
+	if w.prefersBulk(p) {
+		port = w.cfg.BulkPort
 	}
+
+	// A port that works goes on sending what it holds, so on a slow link many copies would cost more than they gain.
+	works := b.port == p.route() || (w.isBulk(b.port) && w.canUseBulk(p))
+	if port == b.port || (works && b.sentBytes > backlogBytes) {
+		return
+	}
+
+	b.requeue(0)
+	b.port = port
 }
 
 // pause discards the appends for a peer to which nothing may be sent.

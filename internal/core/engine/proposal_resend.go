@@ -162,7 +162,8 @@ func (q *Proposals) choosePort(f *Frame) {
 	// A client that has given up a large write may write the key again. That write must not arrive first.
 	large := prop.size >= bulkBytes
 	link := &prop.to.bulk
-	if (!large && link.proposals == 0) || !q.isBulk(q.bulkPort(prop.to)) {
+	follows := link.proposals > 0 && q.canUseBulk(prop.to)
+	if !follows && (!large || !q.prefersBulk(prop.to)) {
 		return
 	}
 
@@ -302,7 +303,7 @@ func (q *Proposals) routeChanged(p *peer) {
 	// keeps the order in which the copies were sent.
 	for _, ticket := range slices.Sorted(maps.Keys(q.inFlight)) {
 		prop := q.inFlight[ticket]
-		unaffected := prop.bulkTicket != 0 && q.isBulk(q.bulkPort(p))
+		unaffected := prop.bulkTicket != 0 && q.canUseBulk(p)
 		if prop.to == p && prop.copies < maxCopies && prop.taken && !unaffected {
 			q.queue(prop, 0)
 		}

@@ -38,6 +38,8 @@ type Fabric struct {
 	Stream bool
 	// Datagrams marks a fabric that sends frames as datagrams.
 	Datagrams bool
+	// LargeBuffer marks a fabric for datagrams whose socket buffer holds megabytes.
+	LargeBuffer bool
 	// MaxFrame is the maximum frame size in bytes.
 	MaxFrame int
 }
@@ -86,6 +88,9 @@ func (p *Peer) Route() int { return p.routePlusOne - 1 }
 
 // QueueDelay returns by how much the route's latest round-trip time exceeds the shortest one.
 func (p *Peer) QueueDelay() time.Duration { return p.queueDelay }
+
+// RTT returns the route's latest round-trip time, or 0 if it is unknown.
+func (p *Peer) RTT() time.Duration { return p.minRTT + p.queueDelay }
 
 // needsRelay reports whether the peer should be reached through relays.
 func (p *Peer) needsRelay() bool { return p.useRelay }

@@ -74,7 +74,6 @@ func (r *Router) observeSilence(p *routedPeer, a *Activity) {
 	s.length = r.now - s.since
 	s.overdue = s.length > max(AckOverdueAfter, min(p.lateAck.delay, p.loadDelay/2))
 
-	rtt := p.minRTT + p.queueDelay
 	if !p.hasAlternative() || s.length <= AckOverdueAfter+p.minRTT {
 		return
 	}
@@ -90,7 +89,7 @@ func (r *Router) observeSilence(p *routedPeer, a *Activity) {
 
 	// A busy member may also leave only the goroutine that reads the route waiting.
 	ifBusy := min(max(p.loadDelay, ackTimeout+queueFactor*p.lateAck.delay), maxBusyAckTimeout)
-	timeout := max(ackTimeout+queueFactor*rtt, ifBusy)
+	timeout := max(ackTimeout+queueFactor*p.RTT(), ifBusy)
 	if s.answered < answerRounds || s.length < timeout {
 		s.roundAt = r.now
 		s.checkAt = r.now + round
