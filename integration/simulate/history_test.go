@@ -155,7 +155,7 @@ func TestStateMachineEncodingRoundTrips(t *testing.T) {
 	if b.decode([]byte{1}) == nil {
 		t.Error("decode accepted a truncated snapshot")
 	}
-	for _, bad := range [][]byte{nil, make([]byte, 8), {0, 0, 0, 0, 0, 0, 0, 0, keys}} {
+	for _, bad := range [][]byte{nil, make([]byte, 8), {0, 0, 0, 0, 0, 0, 0, 0, noKey + 1}} {
 		if _, err := decodeCommand(bad); err == nil {
 			t.Errorf("decodeCommand(%v) succeeded, want an error", bad)
 		}
