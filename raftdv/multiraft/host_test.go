@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -363,11 +364,34 @@ func TestFullInboxBlocksDeliveryUntilLoopTakesIt(t *testing.T) {
 		for _, want := range []int{maxInboxBytes, 1} {
 			synctest.Wait()
 			var r round
-			if in.take(&r); len(r.events) != 1 || len(r.bodies) != want {
-				t.Errorf("took %d frames with %d bytes, want one with %d", len(r.events), len(r.bodies), want)
+			if in.take(&r); len(r.events) != 1 || r.size != want {
+				t.Errorf("took %d frames with %d bytes, want one with %d", len(r.events), r.size, want)
 			}
 		}
 	})
+}
+
+func TestInboxKeepsCopiesOfFramesOfAnySizeInOrder(t *testing.T) {
+	var in inbox
+	in.init()
+
+	var r round
+	sizes := []int{0, 1, chunkSize - 1, 1, chunkSize + 1, 20, chunkSize, chunkSize / 2, chunkSize/2 + 1}
+	for range 3 {
+		for i, size := range sizes {
+			body := bytes.Repeat([]byte{byte(i + 1)}, size)
+			in.addFrame(2, body)
+			clear(body) // The port reuses its buffer.
+		}
+
+		in.take(&r)
+		for i, size := range sizes {
+			if !bytes.Equal(r.bodies[i], bytes.Repeat([]byte{byte(i + 1)}, size)) {
+				t.Errorf("frame %d, of %d bytes, has changed", i, size)
+			}
+		}
+		r.reset()
+	}
 }
 
 func TestProposeReportsBusyGroupAtItsLimit(t *testing.T) {

@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"bytes"
 	"sync"
 
 	"github.com/raftdv/dv/fabric"
@@ -11,10 +12,16 @@ const (
 	// maxInboxBytes limits the received frames that wait for the loop. Beyond it, delivery blocks
 	// and the senders run out of flow-control credit.
 	maxInboxBytes = 16 << 20
-	// maxSpareBytes and maxSpareEvents limit the buffers that are kept for the next round.
-	maxSpareBytes  = 256 << 10
+	// maxSpareEvents limits the events and frames for which a round keeps room when it is reset.
 	maxSpareEvents = 1024
+	// chunkSize is the size of the buffers that hold received frames. It admits the largest append that has
+	// several entries. A larger frame gets a buffer of its own.
+	chunkSize = 256 << 10
 )
+
+type chunk [chunkSize]byte
+
+var chunks = sync.Pool{New: func() any { return new(chunk) }}
 
 type eventKind uint8
 
@@ -31,7 +38,6 @@ const (
 type event struct {
 	kind   eventKind
 	peer   fabric.MemberID
-	size   int // of the frame's body, which is next in round.bodies
 	ticket uint64
 	call   *call
 }
@@ -39,21 +45,44 @@ type event struct {
 // A round holds the events that the loop handles before it asks the core for output.
 type round struct {
 	events []event
-	bodies []byte
+	bodies [][]byte // one for each eventFrame, in the same order
+	size   int      // the total length of bodies
+
+	// A single buffer that grew with a burst would be copied again and again.
+	chunks []*chunk
+	free   []byte // the unused end of the last chunk
 }
 
-// reset empties r, and keeps its buffers unless they are large.
-func (r *round) reset() {
-	clear(r.events) // The calls would keep their proposals from being collected.
-	r.events = r.events[:0]
-	r.bodies = r.bodies[:0]
+// copy returns a copy of a body of at most chunkSize bytes, which is valid until reset.
+func (r *round) copy(body []byte) []byte {
+	if len(body) > len(r.free) {
+		c := chunks.Get().(*chunk)
+		r.chunks = append(r.chunks, c)
+		r.free = c[:]
+	}
 
-	if cap(r.events) > maxSpareEvents {
-		r.events = nil
+	n := copy(r.free, body)
+	copied := r.free[:n:n]
+	r.free = r.free[n:]
+	return copied
+}
+
+// reset empties r.
+func (r *round) reset() {
+	for _, c := range r.chunks {
+		chunks.Put(c)
 	}
-	if cap(r.bodies) > maxSpareBytes {
-		r.bodies = nil
+	*r = round{events: emptied(r.events), bodies: emptied(r.bodies), chunks: emptied(r.chunks)}
+}
+
+// emptied returns an empty slice that reuses list, unless that is large.
+func emptied[T any](list []T) []T {
+	if cap(list) > maxSpareEvents {
+		return nil
 	}
+
+	clear(list) // The elements would keep proposals and frames from being collected.
+	return list[:0]
 }
 
 // An inbox queues the events for the loop, in order.
@@ -116,16 +145,26 @@ func (in *inbox) close() {
 
 // addFrame queues a copy of a received frame. It blocks while the inbox is full.
 func (in *inbox) addFrame(from fabric.MemberID, body []byte) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for len(in.next.bodies) >= maxInboxBytes && !in.closed {
-		in.room.Wait()
+	// The loop and the program's calls must not wait for a large copy.
+	large := len(body) > chunkSize
+	if large {
+		body = bytes.Clone(body)
 	}
 
-	queued := in.addLocked(event{kind: eventFrame, peer: from, size: len(body)})
-	if queued {
-		in.next.bodies = append(in.next.bodies, body...)
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for in.next.size >= maxInboxBytes && !in.closed {
+		in.room.Wait()
 	}
+	if queued := in.addLocked(event{kind: eventFrame, peer: from}); !queued {
+		return
+	}
+
+	if !large {
+		body = in.next.copy(body)
+	}
+	in.next.bodies = append(in.next.bodies, body)
+	in.next.size += len(body)
 }
 
 // addOutcome queues the ack or loss of a sent frame.

@@ -106,10 +106,10 @@ func (h *Host) handle(now time.Duration, r *round) {
 	for i := range r.events {
 		switch e := &r.events[i]; e.kind {
 		case eventFrame:
-			if err := h.core.Receive(now, e.peer, bodies[:e.size:e.size]); err != nil {
+			if err := h.core.Receive(now, e.peer, bodies[0]); err != nil {
 				h.network.reject(e.peer, err)
 			}
-			bodies = bodies[e.size:]
+			bodies = bodies[1:]
 		case eventAcked, eventLost:
 			h.core.Settled(now, e.peer, e.ticket, e.kind == eventAcked)
 		case eventExited:
