@@ -30,7 +30,7 @@ const (
 
 	kindMessage  = 1 // a raft message, see record.append
 	kindStatus   = 2 // see status.append
-	kindProposal = 3 // see attempt.append
+	kindProposal = 3 // see attempt.appendHeader
 	kindInquiry  = 4 // see inquiry.append
 	kindReceipt  = 5 // see receipt.append
 
@@ -92,17 +92,28 @@ type sentFrame struct {
 	groups []*group
 }
 
-func appendRecord(b []byte, kind byte, id ID, payload []byte) []byte {
+// appendRecord appends a record whose payload consists of the given parts.
+func appendRecord(b []byte, kind byte, id ID, parts ...[]byte) []byte {
+	size := 0
+	for _, part := range parts {
+		size += len(part)
+	}
+
 	b = append(b, kind)
-	b = appendUvarints(b, uint64(id), uint64(len(payload)))
-	return append(b, payload...)
+	b = appendUvarints(b, uint64(id), uint64(size))
+	for _, part := range parts {
+		b = append(b, part...)
+	}
+	return b
 }
 
 // append appends the record. The payload of a message is the length of its prefix (2 bytes), followed
 // by the prefix and the body as package wire encodes them.
 func (r record) append(b []byte, id ID) []byte {
 	if r.attempt != nil {
-		return appendRecord(b, kindProposal, id, r.attempt.append(nil))
+		// The data may be large, so it is copied only once.
+		var room [4 * binary.MaxVarintLen64]byte
+		return appendRecord(b, kindProposal, id, r.attempt.appendHeader(room[:0]), r.attempt.data)
 	}
 	if r.inquiry != nil {
 		return appendRecord(b, kindInquiry, id, r.inquiry.append(nil))
@@ -221,8 +232,12 @@ func (c *Core) emit(p *peer, lane fabric.Lane, b []byte, ticket uint64) {
 func (c *Core) appendFrame(p *peer) {
 	// The first turn of each group gives an estimate of the size.
 	size := headerLen
-	for i := 0; i < len(p.turns) && size < frameTarget; i++ {
-		size += p.turns[i].records[0].size()
+	for i, q := range p.turns {
+		next := q.records[0].size()
+		if i > 0 && size+next > frameTarget {
+			break
+		}
+		size += next
 	}
 	b := make([]byte, headerLen, size)
 

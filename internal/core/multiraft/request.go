@@ -112,10 +112,9 @@ func (a *attempt) newVoters(g *group) (ids []fabric.MemberID) {
 	return ids
 }
 
-// append appends the numbers as uvarints, followed by the entry's data.
-func (a *attempt) append(b []byte) []byte {
-	b = appendUvarints(b, a.term, a.serial, a.after, uint64(a.entryType))
-	return append(b, a.data...)
+// appendHeader appends the numbers as uvarints. In a record, the entry's data follows them.
+func (a *attempt) appendHeader(b []byte) []byte {
+	return appendUvarints(b, a.term, a.serial, a.after, uint64(a.entryType))
 }
 
 func parseAttempt(b []byte) (attempt, bool) {
@@ -147,6 +146,8 @@ type proposal struct {
 	// sentAt orders the attempt's latest transmission among the inquiries. It is a serial number, or
 	// zero if the attempt is due to be sent.
 	sentAt uint64
+	// checksum is that of the data, if the group has a proposalFilter.
+	checksum uint32
 }
 
 // A read is a call of ReadIndex. Raft knows it by a context of the core's own, so that an answer
@@ -160,7 +161,8 @@ type read struct {
 
 // requests holds a replica's outstanding proposals and reads.
 type requests struct {
-	proposals []proposal // those that have been made are in the order of their serial numbers
+	proposals []proposal     // those that have been made are in the order of their serial numbers
+	filter    proposalFilter // nil until there are more than maxUnfiltered proposals
 	reads     []read
 	repeatAt  time.Duration // when to repeat the requests, unless one finishes earlier
 	backoff   int
@@ -177,6 +179,64 @@ func (q *requests) deadline() time.Duration {
 		return never
 	}
 	return q.repeatAt
+}
+
+// addProposal appends an outstanding proposal.
+func (q *requests) addProposal(p proposal) {
+	if q.filter == nil && len(q.proposals) >= maxUnfiltered {
+		q.filter = proposalFilter{}
+		for i := range q.proposals {
+			q.filter.add(&q.proposals[i])
+		}
+	}
+
+	q.filter.add(&p)
+	q.proposals = append(q.proposals, p)
+}
+
+// dropProposals removes the proposals for which drop is true.
+func (q *requests) dropProposals(drop func(proposal) bool) {
+	q.proposals = slices.DeleteFunc(q.proposals, func(p proposal) bool {
+		if !drop(p) {
+			return false
+		}
+		q.filter.remove(&p)
+		return true
+	})
+}
+
+// committed removes the first proposal whose attempt equals a committed entry, if there is one.
+func (q *requests) committed(e *raftpb.Entry) {
+	equal := func(p proposal) bool {
+		return p.term == e.GetTerm() && p.entryType == e.GetType() && bytes.Equal(p.data, e.GetData())
+	}
+	if len(q.proposals) == 0 {
+		return
+	}
+
+	// Proposals usually commit in order, so the host's own entries need no checksum.
+	i := 0
+	if !equal(q.proposals[0]) {
+		if q.filter.excludes(e.GetData()) {
+			return
+		}
+		i = slices.IndexFunc(q.proposals, equal)
+	}
+
+	if i >= 0 {
+		q.filter.remove(&q.proposals[i])
+		q.proposals = deleteRequest(q.proposals, i)
+	}
+}
+
+// deleteRequest removes the element i. Requests usually finish in order, and then the others are not moved.
+func deleteRequest[T any](list []T, i int) []T {
+	if i > 0 {
+		return slices.Delete(list, i, i+1)
+	}
+
+	clear(list[:1])
+	return list[1:]
 }
 
 func (c *Core) addRequest(g *group) *requests {
@@ -216,8 +276,7 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 		return c.proposeHere(g, a)
 	}
 
-	q := c.addRequest(g)
-	q.proposals = append(q.proposals, proposal{attempt: a, until: until})
+	c.addRequest(g).addProposal(proposal{attempt: a, until: until})
 	c.stats.Proposals++
 	return nil
 }
@@ -297,7 +356,7 @@ func (c *Core) submit(g *group) {
 		q.repeatAt = c.now + c.backoff(q.backoff)
 	}
 
-	q.proposals = slices.DeleteFunc(q.proposals, func(p proposal) bool { return p.until < c.now })
+	q.dropProposals(func(p proposal) bool { return p.until < c.now })
 	q.reads = slices.DeleteFunc(q.reads, func(r read) bool { return r.until < c.now })
 	if q.len() == 0 {
 		g.requests = nil
@@ -511,7 +570,7 @@ func (c *Core) settleReads(q *requests, states []raft.ReadState) (answers []raft
 		}
 
 		answers = append(answers, raft.ReadState{Index: s.Index, RequestCtx: q.reads[i].context})
-		q.reads = slices.Delete(q.reads, i, i+1)
+		q.reads = deleteRequest(q.reads, i)
 	}
 	return answers
 }
@@ -520,23 +579,14 @@ func (c *Core) settleReads(q *requests, states []raft.ReadState) (answers []raft
 func (c *Core) settleProposals(q *requests, rd *raft.Ready) {
 	// An attempt that may be hidden in a snapshot cannot be retried safely.
 	if term := rd.Snapshot.GetMetadata().GetTerm(); term != 0 {
-		q.proposals = slices.DeleteFunc(q.proposals, func(p proposal) bool { return p.term != 0 && p.term <= term })
+		q.dropProposals(func(p proposal) bool { return p.term != 0 && p.term <= term })
 	}
 	if len(rd.CommittedEntries) == 0 {
 		return
 	}
 
 	for _, e := range rd.CommittedEntries {
-		i := slices.IndexFunc(q.proposals, func(p proposal) bool {
-			return p.term == e.GetTerm() && p.entryType == e.GetType() && bytes.Equal(p.data, e.GetData())
-		})
-		if i == 0 {
-			// Proposals usually commit in order, so avoid moving the others.
-			q.proposals[0] = proposal{}
-			q.proposals = q.proposals[1:]
-		} else if i > 0 {
-			q.proposals = slices.Delete(q.proposals, i, i+1)
-		}
+		q.committed(e)
 	}
 
 	// Terms never decrease along a log, so the remaining attempts of earlier terms cannot commit.
