@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -106,52 +107,88 @@ func BenchmarkThroughputWithHistory(b *testing.B) {
 	})
 }
 
+// BenchmarkMessageSize is like BenchmarkThroughput for messages of up to MaxMessage bytes.
+func BenchmarkMessageSize(b *testing.B) {
+	for _, name := range fabrics() {
+		for _, size := range []int{2560, 64 << 10, MaxMessage} {
+			b.Run(fmt.Sprintf("%s/%d", name, size), func(b *testing.B) { flood(b, newTestGroups(b, name, 3), size) })
+		}
+	}
+}
+
+// maxMembersPerCPU limits the sizes that are measured. The heartbeats of more members saturate the machine.
+const maxMembersPerCPU = 8
+
+// BenchmarkGroupSize is like BenchmarkThroughput for up to the largest number of voters.
+func BenchmarkGroupSize(b *testing.B) {
+	for _, n := range []int{3, 9, 16, 32} {
+		if n > maxMembersPerCPU*runtime.NumCPU() {
+			break
+		}
+		b.Run(fmt.Sprintf("udp/%d", n), func(b *testing.B) { flood(b, newTestGroups(b, "udp", n), 256) })
+	}
+}
+
 func benchmarkThroughput(b *testing.B, tune func(*Config)) {
 	for _, name := range fabrics() {
 		b.Run(name+"/3", func(b *testing.B) {
-			const n = 3
-			p := newTestGroups(b, name, n)
+			p := newTestGroups(b, name, 3)
 			p.tune = tune
-			gs := p.openAll()
-			for _, g := range gs {
-				waitForView(b, g, n)
-			}
-			body := make([]byte, 256)
-			ctx := context.Background()
-			var wg sync.WaitGroup
-			b.ResetTimer()
-			for i, g := range gs {
-				each := b.N / n
-				if i == 0 {
-					each = b.N - each*(n-1)
-				}
-				wg.Go(func() {
-					for k := 0; k < each; {
-						if _, err := g.TrySend(fabric.ClassAgreed, body); err != nil {
-							time.Sleep(50 * time.Microsecond)
-							continue
-						}
-						k++
-					}
-				})
-				wg.Go(func() {
-					for got := 0; got < b.N; {
-						e, err := g.Receive(ctx)
-						if err != nil {
-							b.Error(err)
-							return
-						}
-						if e.View == nil {
-							got++
-						}
-					}
-				})
-			}
-			wg.Wait()
-			b.StopTimer()
-			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "messages/s")
+			flood(b, p, 256)
 		})
 	}
+}
+
+// flood lets the members send b.N agreed messages between them, and waits until each has received all.
+func flood(b *testing.B, p *testGroups, size int) {
+	// The members compete for the CPUs, and one that was excluded would wait for its messages forever.
+	tune := p.tune
+	p.tune = func(c *Config) {
+		patient(c)
+		if tune != nil {
+			tune(c)
+		}
+	}
+
+	gs := p.openAll()
+	for _, g := range gs {
+		waitForView(b, g, len(gs))
+	}
+
+	body := make([]byte, size)
+	b.ReportAllocs()
+	b.SetBytes(int64(size))
+	b.ResetTimer()
+	before := testenv.CPUTime()
+
+	var wg sync.WaitGroup
+	for i, g := range gs {
+		wg.Go(func() {
+			for range (b.N + i) / len(gs) {
+				if _, err := g.Send(b.Context(), fabric.ClassAgreed, body); err != nil {
+					b.Error(err)
+					return
+				}
+			}
+		})
+		wg.Go(func() {
+			for got := 0; got < b.N; {
+				e, err := g.Receive(b.Context())
+				if err != nil {
+					b.Error(err)
+					return
+				}
+				if e.View == nil {
+					got++
+				}
+			}
+		})
+	}
+	wg.Wait()
+
+	b.StopTimer()
+	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "messages/s")
+	b.ReportMetric(float64(testenv.CPUTime()-before)/float64(b.N), "cpu-ns/op")
 }
 
 // BenchmarkIdle measures the CPU usage of an idle member.
