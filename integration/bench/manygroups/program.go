@@ -21,7 +21,11 @@ import (
 )
 
 const (
+	// entrySize is the size of an entry, except in the row Busy. keySize is the least that Config.Size may be.
 	entrySize = 256
+	keySize   = 8
+	// maxSize is the most that Config.Size may be.
+	maxSize = 1 << 20
 	// retryInterval is how often the program repeats the baseline's outstanding proposals, in case one
 	// was lost without a change of leader.
 	retryInterval = time.Second
@@ -146,7 +150,7 @@ func (p *program) apply(batch []multiraft.Ready) error {
 			return err
 		}
 		for _, e := range rd.CommittedEntries {
-			if len(e.Data) != entrySize {
+			if len(e.Data) < keySize {
 				continue
 			}
 			key := binary.LittleEndian.Uint64(e.Data)
@@ -190,8 +194,8 @@ func (p *program) retryOld() {
 	}
 }
 
-// commit proposes an entry and waits until this host has applied it.
-func (p *program) commit(ctx context.Context, g int) error {
+// commit proposes an entry of the given size, and waits until this host has applied it.
+func (p *program) commit(ctx context.Context, g, size int) error {
 	w := waiter{applied: make(chan struct{}, 1), retry: make(chan struct{}, 1)}
 	p.mu.Lock()
 	p.serial++
@@ -201,7 +205,7 @@ func (p *program) commit(ctx context.Context, g int) error {
 		p.replicas[g].waiting = append(p.replicas[g].waiting, key)
 	}
 	p.mu.Unlock()
-	data := make([]byte, entrySize)
+	data := make([]byte, size)
 	binary.LittleEndian.PutUint64(data, key)
 	for {
 		if err := p.system.Propose(ctx, multiraft.GroupID(g), data); err != nil {

@@ -37,6 +37,8 @@ type Config struct {
 	Groups, IdleGroups, BusyGroups int
 	// Clients is the number of clients of each busy group.
 	Clients int
+	// Size is the size of their entries in bytes. The hosts keep all entries in memory.
+	Size int
 	// Trials is the number of clusters of each system for each row, except that Idle has IdleTrials.
 	Trials, IdleTrials int
 	// Duration is the length of one measurement of Idle or Busy.
@@ -53,6 +55,7 @@ type Config struct {
 func Default() Config {
 	return Config{
 		Rows: []string{Kill, Stop, Idle, Busy}, Groups: 1000, IdleGroups: 10000, BusyGroups: 48, Clients: 4,
+		Size:   entrySize,
 		Trials: 5, IdleTrials: 3, Duration: 3 * time.Second, Settle: time.Second, Progress: func(string, ...any) {},
 	}
 }
@@ -71,6 +74,9 @@ func (c *Config) Validate() error {
 	}
 	if min(c.Clients, c.Trials, c.IdleTrials) < 1 {
 		errs = append(errs, errors.New("invalid number of clients or trials: use 1 or more"))
+	}
+	if c.Size < keySize || c.Size > maxSize {
+		errs = append(errs, fmt.Errorf("invalid entry size of %d bytes: use %d to %d", c.Size, keySize, maxSize))
 	}
 	if c.Duration <= 0 {
 		errs = append(errs, fmt.Errorf("the duration %v is invalid: it must be positive", c.Duration))
@@ -131,6 +137,9 @@ func Run(ctx context.Context, c Config, report func(measure.Result)) error {
 			Bench:   "groups",
 			Name:    fmt.Sprintf("%s, %d groups", row, groups),
 			Setting: map[string]any{"row": row, "groups": groups},
+		}
+		if row == Busy {
+			r.Setting["size"] = c.Size
 		}
 		r.Compare(metrics, systems[ours], systems[baseline])
 		return []measure.Result{r}, nil
@@ -205,7 +214,7 @@ func (c *Config) busy(cl cluster) (measure.Numbers, error) {
 	if err := cl.add(0, c.BusyGroups); err != nil {
 		return nil, err
 	}
-	a, err := cl.do(step{Op: opBusy, Clients: c.Clients, Duration: c.Duration})
+	a, err := cl.do(step{Op: opBusy, Clients: c.Clients, Size: c.Size, Duration: c.Duration})
 	return measure.Numbers{"commits_per_s": a.Of("commits").Stat("sum")}, err
 }
 

@@ -50,7 +50,7 @@ type setup struct {
 type step struct {
 	Op               op
 	From, To, Stride int // the groups of opAdd and opCommit
-	Clients          int
+	Clients, Size    int // of opBusy
 	Duration         time.Duration
 }
 
@@ -148,7 +148,7 @@ func (p *program) execute(s step) (measure.Numbers, error) {
 		var clients errgroup.Group
 		clients.SetLimit(maxCommitters)
 		for g := s.From; g < s.To; g += s.Stride {
-			clients.Go(func() error { return p.commit(ctx, g) })
+			clients.Go(func() error { return p.commit(ctx, g, entrySize) })
 		}
 		if err := clients.Wait(); err != nil {
 			return nil, fmt.Errorf("commit an entry in each of the groups %d to %d: %w", s.From, s.To-1, err)
@@ -249,7 +249,7 @@ func (p *program) busy(ctx context.Context, s step) (measure.Numbers, error) {
 		for range s.Clients {
 			clients.Go(func() (err error) {
 				for err == nil && !enough.Load() {
-					err = p.commit(ctx, g)
+					err = p.commit(ctx, g, s.Size)
 					commits.Add(1)
 				}
 				return err

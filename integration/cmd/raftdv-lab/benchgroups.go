@@ -34,6 +34,7 @@ Rows, and the goals that --assert checks:
 	f.IntVar(&cfg.IdleGroups, "idle-groups", cfg.IdleGroups, "number of groups for idle")
 	f.IntVar(&cfg.BusyGroups, "busy-groups", cfg.BusyGroups, "number of groups for busy")
 	f.IntVar(&cfg.Clients, "clients", cfg.Clients, "number of clients of each busy group")
+	f.IntVar(&cfg.Size, "size", cfg.Size, "entry size in bytes for busy; the hosts keep all entries in memory")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of clusters of each system for kill, stop and busy")
 	f.IntVar(&cfg.IdleTrials, "idle-trials", cfg.IdleTrials, "number of clusters of each system for idle")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement of idle or busy")
