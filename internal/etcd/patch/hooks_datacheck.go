@@ -36,14 +36,6 @@ var dataCheckHooks = []hook{
 		edit:    addMethod{signature: "dvTree() *treeIndex"},
 	},
 	{
-		name:    "store-restore",
-		purpose: "The scan that rebuilds the index, at a start or after a snapshot, also hashes the records.",
-		flag:    dataOff,
-		pkg:     "storage/mvcc",
-		in:      "restoreIntoIndex",
-		edit:    insertBeforeIf{cond: "ok", stmt: "ki.dvRestoreHash(rkv)", local: true},
-	},
-	{
 		name:    "store-watch-field",
 		purpose: "The goroutine that serves lagging watchers can reach the hashes.",
 		flag:    dataOff,

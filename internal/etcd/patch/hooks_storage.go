@@ -1,6 +1,6 @@
 package patch
 
-// storageHooks change how the WAL and the database are written.
+// storageHooks change how the WAL and the database are written and read.
 var storageHooks = []hook{
 	{
 		name: "apply-snapshot",
@@ -24,6 +24,19 @@ var storageHooks = []hook{
 		pkg:     "storage/mvcc",
 		in:      "treeIndex.Compact",
 		edit:    insertBeforeIf{cond: "keyi.isEmpty()", stmt: "keyi.dvKeepRecreated(rev, available)", local: true},
+	},
+	{
+		name: "rebuild-index",
+		purpose: "At a start or after a snapshot, the key index is rebuilt from sorted batches of records, whose " +
+			"values are not copied. That scan also hashes them for the data check.",
+		flag: modeOff,
+		pkg:  "storage/mvcc",
+		in:   "store.restore",
+		edit: insertBefore{
+			call:  "tx.UnsafeRange",
+			stmt:  "revc = s.dvRebuildIndex(tx, min, max, keyToLease)\nbreak",
+			local: true,
+		},
 	},
 	{
 		name:    "zero-fill-field",

@@ -36,13 +36,13 @@ func TestHashAddsAtMostSixteenBytesToEachKey(t *testing.T) {
 	}
 }
 
-// open returns the checked store or etcd's own. After the first checked store, every store of the
-// process hashes its records when it opens, so BenchmarkOpenMillionKeys must run first and once.
-func open(be backend.Backend, checked bool) mvcc.WatchableKV {
+// open returns the checked store or etcd's own.
+func open(be backend.Backend, checked bool) (kv mvcc.WatchableKV) {
 	if checked {
 		return mvcc.DVNew(zap.NewNop(), be, &lease.FakeLessor{}, mvcc.StoreConfig{}, nil)
 	}
-	return mvcc.New(zap.NewNop(), be, &lease.FakeLessor{}, mvcc.StoreConfig{})
+	asStock(func() { kv = mvcc.New(zap.NewNop(), be, &lease.FakeLessor{}, mvcc.StoreConfig{}) })
+	return kv
 }
 
 // filled returns a database with the given number of keys.
@@ -66,6 +66,7 @@ func BenchmarkOpenMillionKeys(b *testing.B) {
 	be := filled(b, 1_000_000)
 	for _, name := range []string{"off", "on"} {
 		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
 			for b.Loop() {
 				open(be, name == "on").Close()
 			}

@@ -115,7 +115,7 @@ func (s *DVStore) Restore(b backend.Backend) error {
 	return nil
 }
 
-// recomputeDigest adds up the hashes that dvRestoreHash has left in the index. No write may be in
+// recomputeDigest adds up the hashes that dvRebuildIndex has left in the index. No write may be in
 // progress.
 func (s *DVStore) recomputeDigest() {
 	s.revMu.RLock()
@@ -134,15 +134,6 @@ func (s *DVStore) recomputeDigest() {
 	})
 	s.recreations.compact(s.compacted.Load())
 	s.digest.Store(digest)
-}
-
-// dvRestoreHash is called for each record of the key, in the order of their revisions, while etcd
-// rebuilds the index.
-func (ki *keyIndex) dvRestoreHash(record revKeyValue) {
-	ki.dvHash = 0
-	if dvHashing.Load() && !isTombstone(record.key) {
-		ki.dvHash = dvHashRecord(record.kv)
-	}
 }
 
 // dvHashRecord returns the hash of a record, which is never zero. It covers the fields instead of their
