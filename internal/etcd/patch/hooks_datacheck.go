@@ -29,8 +29,8 @@ var dataCheckHooks = []hook{
 	},
 	{
 		name:    "store-index-method",
-		purpose: "The store can reach the hashes in its index.",
-		flag:    dataOff,
+		purpose: "The store can reach the tree of its index, and the hashes in it.",
+		flag:    modeOff,
 		pkg:     "storage/mvcc",
 		in:      "index",
 		edit:    addMethod{signature: "dvTree() *treeIndex"},

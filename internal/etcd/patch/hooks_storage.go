@@ -28,13 +28,14 @@ var storageHooks = []hook{
 	{
 		name: "rebuild-index",
 		purpose: "At a start or after a snapshot, the key index is rebuilt from sorted batches of records, whose " +
-			"values are not copied. That scan also hashes them for the data check.",
+			"values are not copied. That scan also hashes them for the data check. The new index reads less " +
+			"memory when it searches a range.",
 		flag: modeOff,
 		pkg:  "storage/mvcc",
 		in:   "store.restore",
 		edit: insertBefore{
 			call:  "tx.UnsafeRange",
-			stmt:  "revc = s.dvRebuildIndex(tx, min, max, keyToLease)\nbreak",
+			stmt:  "s.kvindex = dvIndex{s.kvindex.dvTree()}\nrevc = s.dvRebuildIndex(tx, min, max, keyToLease)\nbreak",
 			local: true,
 		},
 	},

@@ -204,7 +204,7 @@ func (s *DVStore) expect(
 	index.RLock()
 	defer index.RUnlock()
 	if end != nil {
-		index.unsafeVisit(key, end, visit)
+		index.dvVisit(key, end, visit)
 	} else if ki := index.keyIndex(&keyIndex{key: key}); ki != nil {
 		visit(ki)
 	}
