@@ -144,7 +144,7 @@ type KeepAliveStream interface {
 // A leader that no majority confirms fails a renewal of clientv3 after an election timeout, because clientv3
 // would otherwise not move to another member. The renewals of other clients wait as long as in stock etcd.
 func (m *Member) BatchRenewals(stream pb.Lease_LeaseKeepAliveServer) KeepAliveStream {
-	var r leases.Renewer = renewer{Server: m.server, member: m}
+	var r leases.Renewer = m.newRenewer()
 	isClientv3 := redirect.IsClientv3(stream.Context())
 	if !isClientv3 {
 		r = leases.PatientRenewer{Renewer: r, Timeout: m.cfg.ReqTimeout()}
@@ -163,6 +163,16 @@ func (m *Member) BatchRenewals(stream pb.Lease_LeaseKeepAliveServer) KeepAliveSt
 type renewer struct {
 	Server
 	member *Member
+	batch  leases.Batch // without IDs
+}
+
+func (m *Member) newRenewer() renewer {
+	batch := leases.Batch{
+		Permit:     m.server.DVPermitRenewal,
+		LeaderURLs: func() []string { return m.peerURLs(m.tracker.Leader()) },
+		Peers:      m.peers,
+	}
+	return renewer{Server: m.server, member: m, batch: batch}
 }
 
 // PrefersBatches is true at the leader. A batch does not wait for the apply loop there, and so saves the goroutine on
@@ -172,11 +182,7 @@ func (r renewer) PrefersBatches() bool {
 }
 
 func (r renewer) RenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
-	batch := leases.Batch{
-		IDs:        ids,
-		Permit:     r.DVPermitRenewal,
-		LeaderURLs: r.member.peerURLs(r.member.tracker.Leader()),
-		Peers:      r.member.peers,
-	}
+	batch := r.batch
+	batch.IDs = ids
 	return r.member.lessor.RenewBatch(ctx, batch)
 }

@@ -53,8 +53,8 @@ type Batch struct {
 	IDs []lease.LeaseID
 	// Permit is etcd's check that the client may renew a lease.
 	Permit func(context.Context, lease.LeaseID) error
-	// LeaderURLs holds the peer URLs of the leader, if there is one. Peers carries requests to them.
-	LeaderURLs []string
+	// LeaderURLs returns the peer URLs of the leader, if there is one. Peers carries requests to them.
+	LeaderURLs func() []string
 	Peers      http.RoundTripper
 }
 
@@ -101,6 +101,10 @@ func (b Batch) permitted(ctx context.Context) []lease.LeaseID {
 
 // renewAsLeader renews a prefix of the leases, and extends the others without answering for them.
 func (l *Lessor) renewAsLeader(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
+	if ttls := l.renewAtOnce(ids); len(ttls) > 0 {
+		return ttls, nil
+	}
+
 	extension := time.AfterFunc(slowConfirmation, func() { l.extend(ids...) })
 	ttls, err := l.renewConfirmed(ctx, ids)
 
@@ -109,6 +113,22 @@ func (l *Lessor) renewAsLeader(ctx context.Context, ids []lease.LeaseID) ([]int6
 		extension.Stop()
 	}
 	return ttls, err
+}
+
+// renewAtOnce serves the usual batch, which is a lone renewal at a leader that is confirmed already. That needs no
+// timer for an extension, because whatever blocks the renewal would block the extension too. In all other cases,
+// renewAtOnce returns no result.
+func (l *Lessor) renewAtOnce(ids []lease.LeaseID) []int64 {
+	if len(ids) != 1 || l.isReplaced() || !l.isConfirmed() || l.lacksEarlierTerms() {
+		return nil
+	}
+
+	deadline := time.Now().Add(maxRenewalAge)
+	ttls := l.renewPrefix(ids, deadline)
+	if time.Now().After(deadline) {
+		return nil
+	}
+	return ttls
 }
 
 // renewConfirmed renews a prefix of the leases under one confirmation.
@@ -173,7 +193,7 @@ func (l *Lessor) renewPrefix(ids []lease.LeaseID, deadline time.Time) []int64 {
 // forward has the leader renew the batch. Its results are those of RenewBatch.
 func (b Batch) forward(ctx context.Context) ([]int64, error) {
 	// A renewal can safely be repeated, so any failure of the connection leads to the next URL.
-	for _, url := range b.LeaderURLs {
+	for _, url := range b.LeaderURLs() {
 		ttls, err := b.forwardTo(ctx, url)
 		if err == nil || errors.Is(err, errNoBatches) {
 			return ttls, err

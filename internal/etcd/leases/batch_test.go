@@ -76,7 +76,7 @@ func fourLeases(forbidden lease.LeaseID, leader http.Handler) Batch {
 			}
 			return nil
 		},
-		LeaderURLs: []string{"http://leader"},
+		LeaderURLs: func() []string { return []string{"http://leader"} },
 		Peers:      handlerTransport{leader},
 	}
 }
@@ -256,6 +256,57 @@ func TestLeaderRenewsNothingBeforeItHasAppliedFirstEntryOfItsTerm(t *testing.T) 
 	l.Appending([]*raftpb.Entry{{Term: new(uint64(3)), Index: new(uint64(11))}})
 	if _, err := l.Renew(1); err != nil {
 		t.Errorf("Renew() afterwards = %v, want nil", err)
+	}
+}
+
+func TestLoneRenewalIsCheckedLikeABatch(t *testing.T) {
+	for name, tc := range map[string]struct {
+		leader *fakeLeader
+		log    requests
+		term   bool // whether the first entry of the leader's term is unapplied
+		slow   lease.LeaseID
+		want   []int64
+	}{
+		"confirmed":                  {leader: &fakeLeader{assured: true, cutOff: true}, want: []int64{1}},
+		"confirmed after a wait":     {leader: &fakeLeader{}, want: []int64{1}},
+		"no majority":                {leader: &fakeLeader{cutOff: true}},
+		"deposed":                    {leader: &fakeLeader{assured: true, deposed: true}},
+		"a successor is known":       {leader: &fakeLeader{assured: true, successor: 2}},
+		"earlier terms are missing":  {leader: &fakeLeader{assured: true}, term: true},
+		"unapplied revocation":       {leader: &fakeLeader{assured: true}, log: requests{revoke(1)}, want: []int64{mustWait}},
+		"a slow renewal is repeated": {leader: &fakeLeader{assured: true}, slow: 1, want: []int64{1}},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			inner := &recordingLessor{slow: tc.slow}
+			l := wrap(new(Lessor), inner, tc.leader)
+			store(t, l, 1, tc.log)
+			if tc.term {
+				l.Appending([]*raftpb.Entry{{Term: new(uint64(3)), Index: new(uint64(10))}})
+			}
+
+			ttls, _ := l.renewAsLeader(t.Context(), []lease.LeaseID{1})
+			if !slices.Equal(ttls, tc.want) {
+				t.Errorf("%s: got %v, want %v", name, ttls, tc.want)
+			}
+			if at, _ := inner.renewedAt.Load(lease.LeaseID(1)); len(ttls) > 0 && time.Since(at.(time.Time)) > maxRenewalAge {
+				t.Errorf("%s: the lease was not renewed recently", name)
+			}
+
+			time.Sleep(2 * slowConfirmation)
+			if _, extended := inner.renewedAt.Load(lease.LeaseID(1)); !extended {
+				t.Errorf("%s: the lease was not extended", name)
+			}
+		})
+	}
+}
+
+func TestLoneRenewalAtConfirmedLeaderAllocatesOnlyItsResult(t *testing.T) {
+	l := (&fakeLeader{assured: true}).lessor()
+	batch := fourLeases(0, nil)
+	batch.IDs = batch.IDs[:1]
+
+	if n := testing.AllocsPerRun(100, func() { _, _ = l.RenewBatch(t.Context(), batch) }); n > 1 {
+		t.Errorf("a renewal makes %v allocations, want 1", n)
 	}
 }
 

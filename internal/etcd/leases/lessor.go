@@ -222,7 +222,7 @@ func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
 	switch {
 	case l.transport == nil:
 		return nil
-	case !fresh && l.leads() && l.transport.IsLeaderConfirmed():
+	case !fresh && l.isConfirmed():
 		// A leader that renews leases is nearly always confirmed already, and then needs no timer or goroutine.
 	case l.Confirms():
 		err = l.confirm(ctx, l.electionTimeout, fresh)
@@ -233,12 +233,20 @@ func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
 		return err
 	}
 
-	// The changes of earlier terms may be untracked, so they must all have been applied.
-	if l.server.AppliedIndex() < l.changes.firstOfTerm() {
+	if l.lacksEarlierTerms() {
 		return lease.ErrNotPrimary
 	}
 	return nil
 }
+
+// isConfirmed reports whether this member leads, and has a confirmation of that which is still valid.
+func (l *Lessor) isConfirmed() bool {
+	return l.transport != nil && l.leads() && l.transport.IsLeaderConfirmed()
+}
+
+// lacksEarlierTerms reports whether this leader has yet to apply entries of earlier terms. Their grants and revocations
+// may be untracked, so it cannot answer for any lease until then.
+func (l *Lessor) lacksEarlierTerms() bool { return l.server.AppliedIndex() < l.changes.firstOfTerm() }
 
 // awaitLeadershipToRenew is awaitLeadership for renewals. A deposed leader whose raft loop waits for the disk still
 // takes itself for the leader, and must forward them nevertheless.
