@@ -38,6 +38,7 @@ type Store interface {
 	WriteReadDamage() bool
 	DamagedEvent(events []*mvccpb.Event) (revision int64)
 	HistoryHasDamage(key, end []byte, from int64) bool
+	LeasesHaveDamage() bool
 }
 
 // A DamagedRecord holds the revision and key of a damaged record, its hash as it was written, and its hash as it

@@ -126,7 +126,7 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 
 	// The lessor was wrapped earlier, because etcd's store needs it before there is a transport.
 	m.tracker = forward.NewTracker(m.cfg.ElectionTimeout(), m.transport.CanConfirmLeader)
-	m.lessor.PermitKeys = m.PermitRead
+	m.lessor.PermitKeys = m.PermitLeaseKeys
 	m.lessor.Connect(m.transport, m.tracker)
 	m.configureInheritance()
 }

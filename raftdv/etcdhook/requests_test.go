@@ -257,6 +257,7 @@ func TestFailedHandOverIsNotRepeated(t *testing.T) {
 type damagedStore struct{ Store }
 
 func (damagedStore) Serve(func(mvcc.KV)) (intact bool) { return false }
+func (damagedStore) LeasesHaveDamage() bool            { return true }
 
 func TestReadOfDamagedRecordFails(t *testing.T) {
 	var m Member
@@ -265,6 +266,18 @@ func TestReadOfDamagedRecordFails(t *testing.T) {
 
 	if err := m.ServeRead(t.Context(), nil, true, read); !errors.Is(err, redirect.ErrDamagedRecord) {
 		t.Errorf("ServeRead returned %v, want %v", err, redirect.ErrDamagedRecord)
+	}
+}
+
+func TestKeysOfLeasesAreNotListedIfDamageMakesThemDoubtful(t *testing.T) {
+	var m Member
+	if err := m.PermitLeaseKeys(t.Context()); err != nil {
+		t.Errorf("PermitLeaseKeys returned %v without the data check", err)
+	}
+
+	m.SetStore(damagedStore{})
+	if err := m.PermitLeaseKeys(t.Context()); !errors.Is(err, redirect.ErrDamagedRecord) {
+		t.Errorf("PermitLeaseKeys returned %v, want %v", err, redirect.ErrDamagedRecord)
 	}
 }
 

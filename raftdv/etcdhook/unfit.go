@@ -45,6 +45,17 @@ func (m *Member) PermitRead(ctx context.Context) error {
 	return m.dataCheck.Admit(ctx)
 }
 
+// PermitLeaseKeys returns an error if the member must not list the keys of a lease.
+func (m *Member) PermitLeaseKeys(ctx context.Context) error {
+	if err := m.PermitRead(ctx); err != nil {
+		return err
+	}
+	if m.store != nil && m.store.LeasesHaveDamage() {
+		return redirect.ErrDamagedRecord
+	}
+	return nil
+}
+
 // PermitWrite is called before a request is proposed. An unfit member refuses only the writes of keys, whose
 // results depend on its data. Leases must stay alive, and a repair needs logins, compactions and member changes.
 func (m *Member) PermitWrite(ctx context.Context, r *pb.InternalRaftRequest) error {

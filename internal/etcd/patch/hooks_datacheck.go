@@ -106,13 +106,13 @@ var dataCheckHooks = []hook{
 	},
 	{
 		name:    "unfit-lease-keys",
-		purpose: "An unfit member does not list the keys of a lease.",
+		purpose: "A member does not list the keys of a lease if it is unfit, or damage has made them doubtful.",
 		flag:    dataOff,
 		pkg:     "etcdserver",
 		in:      "EtcdServer.LeaseTimeToLive",
 		edit: insertBefore{
 			call: "s.leaseTimeToLive",
-			stmt: "if r.Keys {\nif err := s.r.dv.PermitRead(ctx); err != nil {\nreturn nil, err\n}\n}",
+			stmt: "if r.Keys {\nif err := s.r.dv.PermitLeaseKeys(ctx); err != nil {\nreturn nil, err\n}\n}",
 		},
 	},
 	{

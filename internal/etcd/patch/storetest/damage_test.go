@@ -137,6 +137,39 @@ func TestRecordThatTheIndexLosesAtRestartIsNotServedAsAbsent(t *testing.T) {
 	}
 }
 
+func TestLeasesHaveDamageUntilBothTheLostAndTheDamagedKeyAreWritten(t *testing.T) {
+	for _, keys := range [][]string{{"bank", "tank"}, {"tank", "bank"}} {
+		s := newStore(t)
+		s.Put([]byte("bank"), nil, 1)
+		s.replace("bank", "tank")
+		s.scrub()
+		if s.LeasesHaveDamage() {
+			t.Error("the keys count as wrong before they were attached from the database")
+		}
+
+		s.restart()
+		for _, key := range keys {
+			if !s.LeasesHaveDamage() {
+				t.Errorf("%v: the keys count as right before %s was written", keys, key)
+			}
+			s.put(key, "")
+			s.DeleteRange([]byte(key), nil)
+		}
+		if s.LeasesHaveDamage() {
+			t.Errorf("%v: the keys still count as wrong", keys)
+		}
+	}
+}
+
+func TestDamagedValueLeavesLeasesIntact(t *testing.T) {
+	s := damagedStore(t)
+	s.scrub()
+	s.restart()
+	if s.LeasesHaveDamage() {
+		t.Error("the keys of the leases count as wrong")
+	}
+}
+
 func TestOverwritingAndCompactingEndsTheLossOfRecord(t *testing.T) {
 	const revision = "\x00\x00\x00\x00\x00\x00\x00\x02_"
 	for name, afterRepair := range map[string]func(*testStore){

@@ -59,6 +59,30 @@ func (s *DVStore) anyLost(key, end []byte, revision int64) bool {
 	})
 }
 
+// LeasesHaveDamage reports whether the keys that are attached to the leases may be wrong, because etcd has attached
+// them from a database with a lost record. That record's key is missing from its lease until the key is written again.
+// If the record has a damaged key, that one is attached instead, until it is deleted or written.
+func (s *DVStore) LeasesHaveDamage() bool {
+	if !s.Damaged() {
+		return false
+	}
+
+	s.store.mu.RLock() // A snapshot replaces the index.
+	defer s.store.mu.RUnlock()
+
+	damaged := s.damage.list()
+	current := s.revision.Load()
+	if len(damaged) == dvMaxDamaged || s.anyLost(nil, []byte{}, current) {
+		return true
+	}
+
+	// Remember notes a record with a damaged key twice: as lost, and under that key.
+	return slices.ContainsFunc(damaged, func(r dvDamaged) bool {
+		isTwin := func(other dvDamaged) bool { return other.lost && other.revision == r.revision }
+		return !r.lost && slices.ContainsFunc(damaged, isTwin) && s.recordAt(r.key, current) == r.revision
+	})
+}
+
 // isReplaced reports whether the key of a lost record has been written after that record, and no later than the
 // revision.
 func (s *DVStore) isReplaced(r dvDamaged, revision int64) bool {
