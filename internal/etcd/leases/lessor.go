@@ -42,6 +42,9 @@ const (
 	// maxReportAttempts bounds how often a time to live is read because this member was promoted or demoted
 	// meanwhile.
 	maxReportAttempts = 3
+	// refusalPause delays the refusal to list a lease's keys for another member. etcd repeats that request at once
+	// until its timeout, and each attempt needs a fresh confirmation.
+	refusalPause = 50 * time.Millisecond
 )
 
 // Server is the part of the patched server that Lessor uses.
@@ -493,7 +496,12 @@ func (l *Lessor) admitForwarded(ctx context.Context, r *pb.LeaseTimeToLiveReques
 	if err := l.awaitTimeToLive(ctx, r); err != nil || !r.Keys || l.PermitKeys == nil {
 		return err
 	}
-	return l.PermitKeys(ctx)
+
+	err := l.PermitKeys(ctx)
+	if err != nil {
+		chans.Await(ctx, time.After(refusalPause))
+	}
+	return err
 }
 
 // AwaitFloor waits for at most one second until the server has applied every entry that followers

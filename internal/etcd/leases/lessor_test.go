@@ -195,6 +195,23 @@ func TestLeaderThatMustServeNoDataListsNoKeysForFollower(t *testing.T) {
 	})
 }
 
+func TestRefusalToListKeysIsDelayedUnlessFollowerGivesUp(t *testing.T) {
+	for _, patience := range []time.Duration{refusalPause / 2, time.Minute} {
+		bubble.Test(t, func(t *testing.T) {
+			l := new(fakeLeader).lessor()
+			l.PermitKeys = func(context.Context) error { return errors.New("unfit") }
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+
+			began := time.Now()
+			err := l.admitForwarded(ctx, withKeys)
+			if took, want := time.Since(began), min(patience, refusalPause); err == nil || took != want {
+				t.Errorf("got %v after %v, want a refusal after %v", err, took, want)
+			}
+		})
+	}
+}
+
 func TestForwardedRenewalWaitsOnlyForItsLease(t *testing.T) {
 	for name, tc := range map[string]struct {
 		log  requests
