@@ -17,7 +17,8 @@ type slowLink struct {
 	duration time.Duration // length of the experiment
 	hook     func(*Port)   // optional; called on the sender every 10ms
 
-	targetBytes int // number of bytes whose transfer time is measured in filled
+	targetBytes int  // number of bytes whose transfer time is measured in filled
+	bulk        bool // use Config.Bulk, with a timeout of little more than a round trip
 	// The following fields hold the results of run.
 	filled  time.Duration // time until targetBytes had arrived
 	busy    float64       // fraction of the link's rate that was used
@@ -28,7 +29,11 @@ type slowLink struct {
 // run keeps the append and bulk lanes full and sends a control frame every 10ms. It stores the
 // measurements in l.
 func (l *slowLink) run(t *testing.T) {
-	a, b, ra, rb := twoPortsWith(t, Config{TicketTimeout: 2 * time.Second})
+	cfg := Config{TicketTimeout: 2 * time.Second}
+	if l.bulk {
+		cfg = Config{Bulk: true, TicketTimeout: 3 * l.delay}
+	}
+	a, b, ra, rb := twoPortsWith(t, cfg)
 	near, far := slowPipe(l.rate, l.delay)
 	if _, err := a.AttachSend(remote, Session{PeerIncarnation: 1}, near, nil); err != nil {
 		t.Fatal(err)
@@ -120,6 +125,18 @@ func TestNonAdaptiveSendWindowsDelayControlFrames(t *testing.T) {
 	bubble.Test(t, l.run)
 	if l.control < l.delay+4*targetQueueDelay && l.ended == 0 {
 		t.Errorf("negative control: max control frame latency was only %v, and no connection was closed", l.control)
+	}
+}
+
+// A bulk connection needs no round trips to find its window.
+func TestBulkWindowsAreOpenFromTheStart(t *testing.T) {
+	const size, delay = 6 << 20, 50 * time.Millisecond
+	for _, bulk := range []bool{true, false} {
+		l := slowLink{rate: 10e9 / 8, delay: delay, duration: time.Second, targetBytes: size, bulk: bulk}
+		bubble.Test(t, l.run)
+		if prompt := l.filled > 0 && l.filled < 2*delay; prompt != bulk || l.ended > 0 {
+			t.Errorf("Bulk = %v: %d bytes took %v, and %d connections ended", bulk, size, l.filled, l.ended)
+		}
 	}
 }
 

@@ -36,6 +36,20 @@ func TestDriverBugsMatchSource(t *testing.T) {
 
 var driverBugs = []driverBug{
 	{
+		name: "appends change their port without being sent again",
+		file: "internal/core/engine/flow.go",
+		old:  "\tb.requeue(0)\n\tb.port = port",
+		new:  "\tb.port = port",
+		test: "TestNoAppendOvertakesAnotherOne",
+	},
+	{
+		name: "a loss on the bulk connection is left to raft",
+		file: "internal/transport/receive.go",
+		old:  "r.port.Name == mesh.FabricBulk && s.Lane",
+		new:  "false && s.Lane",
+		test: "TestLargeMessagesTakeTheBulkConnectionUnlessItStalls",
+	},
+	{
 		name: "an attempt is finished before raft has seen it",
 		file: "internal/transport/step_attempts.go",
 		old:  "err := st.stepAdmitted(ctx, p,",

@@ -2,6 +2,7 @@ package bootstrap
 
 import (
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -103,6 +104,29 @@ func TestPeerAtFormerURLIsNotExpectedToRequestBulkConnection(t *testing.T) {
 		p.Update(mustURLs("http://127.0.0.1:1"))
 		if p.WantsBulk() {
 			t.Error("WantsBulk() = true although the peer cannot authenticate a request")
+		}
+	})
+}
+
+func TestRefusedBulkConnectionIsRequestedEverMoreRarely(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		var requests atomic.Int64
+		refuseBulk := func(next http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.Header.Get(bulkHeader) == "" {
+					next.ServeHTTP(w, r)
+					return
+				}
+				requests.Add(1)
+				w.WriteHeader(http.StatusForbidden)
+			})
+		}
+		startMembers(t, options{bulk: true, wrap: refuseBulk}, options{bulk: true})
+
+		const periods = 12
+		time.Sleep(periods * maxBulkBackoff)
+		if n := requests.Load(); n < periods || n > 2*periods {
+			t.Errorf("%d requests in %v, want about one every %v", n, periods*maxBulkBackoff, maxBulkBackoff)
 		}
 	})
 }
