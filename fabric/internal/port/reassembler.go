@@ -2,6 +2,7 @@ package port
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -55,6 +56,10 @@ func (p *Reassembler) Add(f *fabric.Frame, maxFrame int) (whole bool, err error)
 			g.Index, g.Count, f.Link, len(f.Body), left)
 	}
 
+	// append grows a large buffer by only a quarter, and so would copy the frame several times.
+	if len(f.Body) > cap(p.b)-len(p.b) {
+		p.b = slices.Grow(p.b, min(left, len(f.Body)+3*len(p.b)))
+	}
 	p.b = append(p.b, f.Body...)
 	p.next++
 	return p.next == g.Count, nil
