@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 )
@@ -33,6 +34,25 @@ func TestRelaysAreOrderedByDistanceToTarget(t *testing.T) {
 		}
 		if got := g.relays(tt.self, tt.target); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: relays(%d, %d) = %v, want %v", tt.name, tt.self, tt.target, got, tt.want)
+		}
+	}
+}
+
+func TestReachableAgreesWithRelays(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	for range 5000 {
+		g := make(graph, 2+rng.IntN(8))
+		for i := range g {
+			g[i] = rng.Uint64() & (1<<len(g) - 1)
+		}
+
+		self := rng.IntN(len(g))
+		set := g.reachable(self)
+		for i := range g {
+			want := i != self && (g.linked(self, i) || len(g.relays(self, i)) > 0)
+			if got := set>>i&1 != 0; got != want {
+				t.Fatalf("graph %b: member %d reaches member %d: %v, want %v", g, self, i, got, want)
+			}
 		}
 	}
 }

@@ -485,9 +485,10 @@ func (r *Router) advanceTable() {
 	r.table.dirty = false
 	g := r.table.graphOf(r.peers)
 	self := len(r.peers)
+	reachable := g.reachable(self)
 	for i, p := range r.peers {
 		direct := g.linked(self, i)
-		relayable := !direct && len(g.relays(self, i)) > 0
+		relayable := !direct && reachable>>i&1 != 0
 		r.setConnectivity(p, direct, relayable)
 	}
 }
