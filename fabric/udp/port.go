@@ -152,8 +152,8 @@ func (p *Port) now() int64 { return int64(time.Since(p.start)) }
 // synchronized.
 func (p *Port) Now() fabric.Time { return p.clock.Now() }
 
-// HasLargeBuffer reports whether the kernel has granted the receive buffer that the port has asked for. With the
-// usual limit of Linux it has not, and then a burst of large frames is slow.
+// HasLargeBuffer reports whether the receive buffer holds megabytes. With the usual limit of Linux it does not, and
+// then a burst of large frames is slow. Other systems are assumed to grant what the port asks for.
 func (p *Port) HasLargeBuffer() bool { return p.info.receiveBuffer >= defaultSocketBuffer }
 
 // Capabilities implements [fabric.Port].

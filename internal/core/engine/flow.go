@@ -239,6 +239,9 @@ func (w *flow) choosePort(p *peer, b *backlog) {
 	b.port = port
 }
 
+// isOnBulk reports whether the appends of b take the bulk port, so that losses on the route do not concern them.
+func (w *flow) isOnBulk(b *backlog) bool { return b.queued && w.isBulk(b.port) }
+
 // pause discards the appends for a peer to which nothing may be sent.
 func (w *flow) pause(p *peer) { w.byPeer.of(p.id).reset() }
 
@@ -291,12 +294,14 @@ func (w *flow) refused(p *peer, f *Frame, full bool) (known bool) {
 		}
 	}
 
-	// A proposal waits for room by itself, and says nothing about the appends.
+	// A proposal on the bulk port waits for room by itself.
 	if w.isBulk(f.By) && f.M.GetType() == raftpb.MsgProp {
 		return true
 	}
 
-	s.lost()
+	if w.isBulk(f.By) || !w.isOnBulk(&s.backlog) {
+		s.lost()
+	}
 	w.reportLoss(p)
 	return false
 }
@@ -304,7 +309,9 @@ func (w *flow) refused(p *peer, f *Frame, full bool) (known bool) {
 // bulkLost records that the bulk port has lost a frame for p. The appends are sent again on the route.
 func (w *flow) bulkLost(p *peer) {
 	p.bulk.avoidUntil = w.now + bulkBackoff
-	if b := &w.byPeer.of(p.id).backlog; b.queued && w.isBulk(b.port) {
+
+	// This cannot be left to choosePort, because the bulk port may work again by then.
+	if b := &w.byPeer.of(p.id).backlog; w.isOnBulk(b) {
 		b.requeue(0)
 	}
 	w.wake(p)
@@ -319,8 +326,7 @@ func (w *flow) settled(p *peer, ticket uint64, lost bool) {
 	}
 
 	// The frame may have been an append even if it has no ticket, unless the appends take another port.
-	onBulk := s.backlog.queued && w.isBulk(s.backlog.port)
-	if lost && !onBulk {
+	if lost && !w.isOnBulk(&s.backlog) {
 		s.lost()
 	}
 }

@@ -23,7 +23,7 @@ func (r *Router) observeFallback(p *routedPeer, a *Activity) {
 
 	// A busy member gets at most twice the usual time, which still precedes an election.
 	patience := min(max(r.cfg.FallbackAfter, p.loadDelay), 2*r.cfg.FallbackAfter)
-	patience += queueFactor * (p.minRTT + p.queueDelay)
+	patience += queueFactor * p.RTT()
 
 	since := max(a.UnackedSince, a.AckedUsable)
 	if since != p.unackedSince || p.fallbackAt == 0 {
