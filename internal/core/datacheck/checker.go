@@ -29,6 +29,9 @@ type Local struct {
 	Replaced uint64
 	// Doubted is an index at which the member waits for a comparison, or zero.
 	Doubted uint64
+	// Expected lists the peers that may be running and publish digests, as far as the connections show. It is
+	// needed only with Doubted.
+	Expected []fabric.MemberID
 	// Revision is the store's revision at History.Index or later, and Compacted that of its last compaction.
 	Revision  int64
 	Compacted int64

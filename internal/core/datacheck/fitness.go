@@ -158,7 +158,7 @@ func (c *Checker) judgeFitness(now time.Duration, local *Local) {
 	f.verdict.Warned = c.warnedPeers()
 	f.verdict.Listed = c.hearNotices(local.History.Index)
 
-	if f.Unfit() || c.self.judgedAt >= local.Doubted || !c.canBeOutvoted() {
+	if f.Unfit() || c.self.judgedAt >= local.Doubted || !c.canBeOutvoted(local.Expected) {
 		f.verdict.Compared = local.Doubted
 	}
 
@@ -248,11 +248,13 @@ func (c *Checker) isShared(damaged []Record) bool {
 	return sharing >= max(c.quorum(), minWitnesses)
 }
 
-// canBeOutvoted reports whether enough peers have published digests to make this member unfit.
-func (c *Checker) canBeOutvoted() bool {
+// canBeOutvoted reports whether enough peers publish digests to make this member unfit. A member that has just
+// started can catch up before the first row of each peer arrives, so the expected peers count until then.
+func (c *Checker) canBeOutvoted(expected []fabric.MemberID) bool {
 	publishing := 0
 	for _, m := range c.members {
-		if m != c.self && m.voter && m.publishes {
+		awaited := m.incarnation == 0 && slices.Contains(expected, m.id)
+		if m != c.self && m.voter && (m.publishes || awaited) {
 			publishing++
 		}
 	}

@@ -263,6 +263,18 @@ func TestAgreementOfEarlierVersionDoesNotEndOverruling(t *testing.T) {
 	}
 }
 
+func TestMemberWaitsForTheFirstRowOfAnExpectedPeer(t *testing.T) {
+	c := newCluster(t, 3, 0)
+	m := c.member(1)
+	m.local.Doubted = 100
+	m.local.Expected = []fabric.MemberID{2, 3}
+	c.member(3).down = true
+	c.run(time.Second)
+	if m.Verdict().Compared != 0 {
+		t.Error("the member does not wait for a peer that could outvote it")
+	}
+}
+
 func TestMemberWaitsOnlyForComparisonThatCanMakeItUnfit(t *testing.T) {
 	c := newCluster(t, 3, 0)
 	m := c.member(1)

@@ -45,11 +45,24 @@ func (d *DataCheck) Due(now endpoint.Instant) bool {
 func (d *DataCheck) Update(now endpoint.Instant, local datacheck.Local) {
 	d.begin(now)
 	d.updatedAt = d.now
+	if local.Doubted != 0 {
+		local.Expected = d.expectedPeers()
+	}
 
 	if changed := d.checker.Update(d.now, local); changed {
 		d.out.DataCheckFindings = true
 		d.outbox.broadcast = true // The peers learn of damage at once.
 	}
+}
+
+// expectedPeers returns the peers that are not known to be down, or to run stock etcd.
+func (d *DataCheck) expectedPeers() (ids []fabric.MemberID) {
+	for _, p := range d.peers.all {
+		if !p.absent && (!p.featuresKnown || p.features.Elections) {
+			ids = append(ids, p.id)
+		}
+	}
+	return ids
 }
 
 // Findings returns what is wrong with the members' data. The caller must not modify the result.

@@ -19,6 +19,7 @@ type peer struct {
 	featuresKnown bool   // a handshake has taken place, so features is valid
 	featuresOf    uint64 // the incarnation that features describes
 	unproven      bool   // another incarnation has dialed since, without a proof
+	absent        bool   // no process has answered at the URL since the last handshake
 	paused        bool
 	barred        bool // strict mode keeps the peer from leading; see entryVerifier
 	// usesFallback means that the peer's last message came through Config.Fallback. That is the first sign
