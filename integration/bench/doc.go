@@ -21,8 +21,8 @@
 // The latency measurement (pingpong.go) sends a MsgApp to one follower, which responds with a
 // MsgAppResp. The response triggers the next MsgApp, so one message is in flight at a time.
 //
-// A lost, corrupted, duplicated or reordered message fails the run, so that a transport cannot
-// appear fast by dropping messages.
+// A lost, corrupted or reordered message fails the run, so that a transport cannot appear fast by
+// dropping messages. A duplicate does not count as a delivery.
 //
 // # Raft
 //

@@ -106,18 +106,21 @@ func (f *flood) close() {
 }
 
 // delivered handles a message at a follower. It fails the measurement unless the message carries
-// the next entry.
+// the next entry or repeats one, as the transport does when appends change their connection.
 func (f *flood) delivered(s *follower, m *raftpb.Message) {
 	index, err := entryIndex(m, f.load.size)
 	before := s.last.Load()
-	if want := before + 1; err == nil && index != want {
-		err = fmt.Errorf("got entry %d, want entry %d: a message was lost, duplicated or reordered", index, want)
+	if want := before + 1; err == nil && index > want {
+		err = fmt.Errorf("got entry %d, want entry %d: a message was lost or reordered", index, want)
 	}
 	if err != nil {
 		f.fail(err)
 		return
 	}
-	s.last.Store(index)
+	if index <= before || !s.last.CompareAndSwap(before, index) {
+		return
+	}
+
 	if f.load.acks {
 		signal(s.advanced)
 	} else if at := f.wakeAt.Load(); before < at && at <= index {

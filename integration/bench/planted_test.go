@@ -62,15 +62,11 @@ type plantedBug struct {
 func plantedBugs() map[string]plantedBug {
 	var kept []*raftpb.Message
 	return map[string]plantedBug{
-		"drops": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return m[1:] }), "lost, duplicated or reordered"},
-		"duplicates": {
-			sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return append(m, m[0]) }),
-			"lost, duplicated or reordered",
-		},
+		"drops": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return m[1:] }), "lost or reordered"},
 		"reorders": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
 			m, kept = append(kept, m...), m[:1]
 			return m
-		}), "lost, duplicated or reordered"},
+		}), "lost or reordered"},
 		"corrupts": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
 			m[0] = proto.Clone(m[0]).(*raftpb.Message)
 			m[0].Entries[0].Data[3] ^= 1
