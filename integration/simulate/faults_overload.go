@@ -7,8 +7,8 @@ import (
 )
 
 // An overload is a stream of large puts that the links cannot carry, because their queues hold less than is
-// sent in a round trip. The followers then see gaps, duplicates and long backlogs of appends. Half of the
-// overloads end with the crash of the leader.
+// sent in a round trip. The followers then see long backlogs of appends, and with another fault also gaps and
+// duplicates. Half of the overloads end with the crash of the leader.
 
 const (
 	// DefaultOverloads is the value of Config.Overloads in "raftdv-lab sim".

@@ -185,9 +185,9 @@ var plants = []plant{
 	},
 	{check: checkE6, name: "the arbiter sees only the last MsgAppResp of a Ready", members: 3, put: func(cfg *Config) {
 		cfg.Elections = election.On
-		cfg.Overloads = 1
+		cfg.Ordered = true // Its appends are not queued, so an overload leaves gaps between them.
+		cfg.Overloads = 4
 		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return hiddenResponses{memberEngine: e} }
-		cfg.hooks.schedule = func(faults []Fault) []Fault { return faults[len(faults)-1:] }
 	}},
 	{
 		check:   checkElections,

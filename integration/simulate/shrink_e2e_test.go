@@ -115,7 +115,7 @@ func TestReportIncludesCommandToReplayRun(t *testing.T) {
 		{only: []int{}, want: replay + " --only=none"},
 		{only: []int{3, 11}, want: replay + " --only=3,11"},
 	} {
-		cfg := Config{Only: c.only, Options: engine.Defaults(), Failovers: 3}
+		cfg := Config{Only: c.only, Options: engine.Defaults(), Failovers: 3, Overloads: DefaultOverloads}
 		cfg.Elections = election.Observe
 		cfg.Relays = false
 		r := Report{Seed: 9, Members: 5, cfg: &cfg}
