@@ -139,6 +139,11 @@ func (c *Checker) SetMembers(voters, learners []fabric.MemberID) {
 	}
 	slices.SortFunc(c.members, func(a, b *member) int { return cmp.Compare(a.id, b.id) })
 
+	// A member that has found itself alone, as before its first configuration, has compared nothing.
+	if len(voters) > c.voters {
+		c.fitness.judgedAt = 0
+	}
+
 	c.voters = len(voters)
 	for _, m := range c.members {
 		m.voter = slices.Contains(voters, m.id)
@@ -380,6 +385,9 @@ func (c *Checker) judge(m *member, own sample, groups []group, missing int) {
 	}
 
 	m.judgedAt = own.index
+	if m == c.self {
+		c.fitness.judgedAt = own.index
+	}
 	if m.divergedAt != before {
 		c.urgent = true
 	}

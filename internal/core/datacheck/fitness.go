@@ -103,6 +103,8 @@ type fitness struct {
 	verdict Verdict
 
 	replacedAt uint64 // see Local.Replaced
+	// judgedAt is the last index at which it was clear whether a majority of the present voters disagrees, or zero.
+	judgedAt uint64
 	// agreedAt is the last index at which a majority had this member's digest, or zero if it has been outvoted
 	// since.
 	agreedAt uint64
@@ -158,7 +160,7 @@ func (c *Checker) judgeFitness(now time.Duration, local *Local) {
 	f.verdict.Warned = c.warnedPeers()
 	f.verdict.Listed = c.hearNotices(local.History.Index)
 
-	if f.Unfit() || c.self.judgedAt >= local.Doubted || !c.canBeOutvoted(local.Expected) {
+	if f.Unfit() || f.judgedAt >= local.Doubted || !c.canBeOutvoted(local.Expected) {
 		f.verdict.Compared = local.Doubted
 	}
 

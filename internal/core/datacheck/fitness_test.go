@@ -263,6 +263,26 @@ func TestAgreementOfEarlierVersionDoesNotEndOverruling(t *testing.T) {
 	}
 }
 
+// The transport updates the checker before it knows the members, and a replayed log adds voters one by one.
+func TestComparisonAmongFewerVotersEndsNoWait(t *testing.T) {
+	all := []fabric.MemberID{1, 2, 3}
+	for _, first := range [][]fabric.MemberID{nil, all[:1], all[:2]} {
+		c := New(1)
+		var local Local
+		local.History.Add(7, 0xd1)
+		c.SetMembers(first, nil)
+		c.Update(0, local)
+
+		c.SetMembers(all, nil)
+		local.Doubted = 7
+		local.Expected = all[1:]
+		c.Update(step, local)
+		if c.Verdict().Compared != 0 {
+			t.Errorf("after a start with the voters %v, the member waits for no peer", first)
+		}
+	}
+}
+
 func TestMemberWaitsForTheFirstRowOfAnExpectedPeer(t *testing.T) {
 	c := newCluster(t, 3, 0)
 	m := c.member(1)
