@@ -175,6 +175,7 @@ func TestBacklogLeavesAFailedBulkPort(t *testing.T) {
 }
 
 func TestBacklogIsDiscardedWhenItIsUseless(t *testing.T) {
+	returned := &Frame{To: 2, By: udp, M: proposal12("")}
 	laterTerm := message(raftpb.MsgHeartbeatResp, 1, 3, 0)
 	for name, c := range map[string]struct {
 		happens func(*testEngine)
@@ -187,7 +188,7 @@ func TestBacklogIsDiscardedWhenItIsUseless(t *testing.T) {
 		"leader resigns":  {happens: func(e *testEngine) { e.SoftState(e.now(), &raft.SoftState{}) }, kept: true},
 		"pause":           {happens: func(e *testEngine) { e.Pause(2, true) }},
 		"lost heartbeat":  {happens: func(e *testEngine) { e.Settled(e.now(), 2, 0, true) }, kept: true},
-		"full route":      {happens: func(e *testEngine) { e.Refused(e.now(), &Frame{To: 2, By: udp, M: proposal12("")}, true) }, kept: true},
+		"full route":      {happens: func(e *testEngine) { e.Refused(e.now(), returned, true) }, kept: true},
 		"change of route": {happens: func(e *testEngine) { e.Link(e.now(), 2, udp, false) }, kept: true},
 	} {
 		t.Run(name, func(t *testing.T) {
