@@ -64,7 +64,7 @@ func plantedBugs() map[string]plantedBug {
 	return map[string]plantedBug{
 		"drops": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return m[1:] }), "lost or reordered"},
 		"reorders": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
-			m, kept = append(kept, m...), m[:1]
+			m, kept = append(kept, m[1:]...), m[:1]
 			return m
 		}), "lost or reordered"},
 		"corrupts": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
