@@ -58,7 +58,8 @@ func (d *DataCheck) Update(now endpoint.Instant, local datacheck.Local) {
 // expectedPeers returns the peers that are not known to be down, or to run stock etcd.
 func (d *DataCheck) expectedPeers() (ids []fabric.MemberID) {
 	for _, p := range d.peers.all {
-		if !p.absent && (!p.featuresKnown || p.features.Elections) {
+		runsStock := p.featuresKnown && !p.features.Elections
+		if !p.absent && !runsStock {
 			ids = append(ids, p.id)
 		}
 	}

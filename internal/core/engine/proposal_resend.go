@@ -163,7 +163,8 @@ func (q *Proposals) choosePort(f *Frame) {
 	large := prop.size >= bulkBytes
 	link := &prop.to.bulk
 	follows := link.proposals > 0 && q.canUseBulk(prop.to)
-	if !follows && (!large || !q.prefersBulk(prop.to)) {
+	benefits := large && q.prefersBulk(prop.to)
+	if !follows && !benefits {
 		return
 	}
 
@@ -303,8 +304,9 @@ func (q *Proposals) routeChanged(p *peer) {
 	// keeps the order in which the copies were sent.
 	for _, ticket := range slices.Sorted(maps.Keys(q.inFlight)) {
 		prop := q.inFlight[ticket]
-		unaffected := prop.bulkTicket != 0 && q.canUseBulk(p)
-		if prop.to == p && prop.copies < maxCopies && prop.taken && !unaffected {
+		staysOnBulk := prop.bulkTicket != 0 && q.canUseBulk(p)
+		mayCopy := prop.taken && prop.copies < maxCopies
+		if prop.to == p && mayCopy && !staysOnBulk {
 			q.queue(prop, 0)
 		}
 	}
