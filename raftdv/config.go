@@ -61,6 +61,13 @@ type Config struct {
 	// docs/research/elections.md.
 	SuspectAfter time.Duration
 
+	// PlaceLeader makes a leader hand over to a healthy voter that has a higher LeaderPriority, or that has
+	// been clearly nearer to a majority for a minute. It takes effect while all voters set it, and none sets
+	// DisableFastElections or DisableRetry. See docs/operators/leader.md.
+	PlaceLeader bool
+	// LeaderPriority is this member's preference as the leader, from -100 to 100. It requires PlaceLeader.
+	LeaderPriority int
+
 	// DisableRetry passes proposals to raft once, so that they may be lost when the leader changes.
 	// Set it if proposals are valid only while their proposer leads.
 	// raft.Config.DisableProposalForwarding implies it.
@@ -137,6 +144,9 @@ func (c *Config) validate(rc *raft.Config) error {
 			"so raft's own elections would interrupt fast ones: use at least %v, or set DisableFastElections",
 		c.electionTimeout(rc), transport.MinElectionTimeout)
 
+	errs.AddIf(c.LeaderPriority != 0 && !c.PlaceLeader,
+		"LeaderPriority is set, but has no effect without PlaceLeader: set PlaceLeader at all voters")
+
 	errs.AddIf(rc.Storage == nil, "raft.Config.Storage is nil: set it")
 	errs.AddIf(rc.ReadOnlyOption != raft.ReadOnlySafe,
 		"raft.Config.ReadOnlyOption is lease-based, but a new leader may be elected before a lease ends: "+
@@ -165,6 +175,8 @@ func (c *Config) transport(rc *raft.Config) transport.Config {
 		OrderProposals:  true,
 		ProposalQueue:   engine.MaxOrderedProposals,
 		SuspectAfter:    c.SuspectAfter,
+		Placement:       c.PlaceLeader,
+		LeaderPriority:  c.LeaderPriority,
 		LogDir:          c.Dir,
 		QuorumReads:     c.QuorumReads,
 		EarlyCommit:     c.EarlyCommit,

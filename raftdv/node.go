@@ -352,7 +352,12 @@ func (n *Node) Campaign(ctx context.Context) error { return n.raft.Campaign(ctx)
 // TransferLeadership asks the leader lead to hand over to transferee, as
 // raft.Node.TransferLeadership does. Any member may ask, and nothing limits how often, so a faulty
 // member can cause any number of elections this way.
+//
+// With Config.PlaceLeader, transferee then leads for as long as it is healthy, whatever its priority and distance.
+// A leader that is about to stop, and should lead again afterwards, can simply call Stop.
 func (n *Node) TransferLeadership(ctx context.Context, lead, transferee uint64) {
+	end := n.transport.BeginTransferRequest(ctx, transferee, true)
+	defer end()
 	n.raft.TransferLeadership(ctx, lead, transferee)
 }
 

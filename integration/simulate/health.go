@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
 )
 
@@ -68,21 +67,13 @@ func (n *node) updateHealth() {
 }
 
 func (n *node) transferLeadership() {
-	status := n.rn.Status()
-	if status.LeadTransferee != 0 {
-		return
-	}
-
-	transfer, ok := n.features.Health.BeginTransfer(func(id fabric.MemberID) (uint64, bool) {
-		return status.Progress[uint64(id)].Match, health.CaughtUp(&status, uint64(id))
-	})
+	transfer, ok := n.features.Health.BeginTransfer(n.instant(), new(n.rn.Status()))
 	if !ok {
 		return
 	}
 
 	n.c.trace("%s is impaired, and transfers leadership to %s", n.m.id, transfer.To)
 	n.c.report.HealthTransfers++
-	n.rn.TransferLeader(uint64(transfer.To))
 }
 
 // checkHealthy checks that no running voter has a symptom at the end of the run.

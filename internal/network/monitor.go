@@ -137,6 +137,7 @@ func (p *Peer) sample(now linkSample) {
 	s := reach.Sample{
 		Span:          now.at.Sub(last.at),
 		RTT:           now.RTT,
+		ControlRTT:    p.links.stream.stream.RTT(p.id),
 		Sent:          now.DatagramsSent - last.DatagramsSent,
 		Retransmitted: now.Retransmissions - last.Retransmissions,
 		Outage:        p.outage.lastedUntil(last.at),

@@ -52,6 +52,7 @@ type components struct {
 	rollbacks  rollbackTracker   // rollback.go: reports members that restarted with an older log
 	dataCheck  dataCheckReporter // datacheck.go: reports members whose state machine is wrong
 	health     healthReporter    // health.go: reports members that are impaired
+	placement  placementReporter // placement.go: reports why the leader leads
 	membership membership        // membership.go: follows raft's configuration
 	writeDelay writeDelay        // catchup.go: delays writes after a start or a stall
 	proposer   proposer          // propose.go: retries lost proposals
@@ -129,6 +130,7 @@ func (t *Transport) assemble() {
 	}
 	t.dataCheck = dataCheckReporter{env: e, driver: driver, notifier: &t.notifier}
 	t.health = healthReporter{env: e, driver: driver, notifier: &t.notifier, transfers: map[status.Cause]uint64{}}
+	t.placement = placementReporter{env: e, driver: driver, notifier: &t.notifier}
 	t.membership = membership{
 		env:       e,
 		peers:     peers,

@@ -55,6 +55,9 @@ func (t *Transport) dispatch(out engine.Output) {
 	if out.HealthChanged {
 		t.health.refresh()
 	}
+	if out.Move != nil {
+		t.placement.handle(out.Move)
+	}
 
 	if len(out.Ordered) > 0 {
 		t.inOrder.add(out.Ordered)

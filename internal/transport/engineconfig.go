@@ -32,6 +32,8 @@ func (c Config) EngineOptions() engine.Options {
 		Health:            c.Health != nil,
 		LeaderTransfer:    c.Health != nil && c.Health.Transfers,
 		Drain:             c.Health != nil && c.Health.Refuses,
+		Placement:         c.Placement,
+		LeaderPriority:    c.LeaderPriority,
 		QuorumReads:       c.QuorumReads,
 		EarlyCommit:       c.EarlyCommit,
 		EarlyAnswers:      c.EarlyAnswers,

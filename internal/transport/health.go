@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
@@ -64,22 +66,25 @@ func (t *Transport) AnnounceStop() {
 	})
 }
 
-// BeginTransfer returns the peer to which this member, as the leader, must now transfer leadership, and
-// why. It returns false if there is no cause or no successor. progress returns the last index in the log
-// of a peer, and false if the peer has not caught up. It must not block.
-func (t *Transport) BeginTransfer(
-	progress func(fabric.MemberID) (match uint64, ok bool),
-) (to fabric.MemberID, cause status.Cause, ok bool) {
-	t.driver.mu.Lock()
-	defer t.driver.mu.Unlock()
+// A Transfer is a transfer of leadership away from an impaired member.
+type Transfer struct {
+	To    fabric.MemberID
+	Cause status.Cause
+	// Patience is the time after which the transport aborts the transfer.
+	Patience time.Duration
+}
 
-	transfer, ok := t.driver.engine.Health.BeginTransfer(progress)
-	if !ok {
-		return 0, "", false
-	}
-	cause = causeNames[transfer.Cause]
-	t.health.transfers[cause]++
-	return transfer.To, cause, true
+// BeginTransfer asks raft to transfer leadership if this member must do so because of its health. It returns
+// false if there is no cause or no successor. raftStatus must be current.
+func (t *Transport) BeginTransfer(raftStatus *raft.Status) (transfer Transfer, ok bool) {
+	t.driver.input(func(e *engine.Engine, now endpoint.Instant) {
+		var begun health.Transfer
+		if begun, ok = e.Health.BeginTransfer(now, raftStatus); ok {
+			transfer = Transfer{To: begun.To, Cause: causeNames[begun.Cause], Patience: begun.Patience}
+			t.health.transfers[transfer.Cause]++
+		}
+	})
+	return transfer, ok
 }
 
 // measureNetwork returns the fields of health.Local that describe the peers. The caller must not hold mu,

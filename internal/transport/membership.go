@@ -314,39 +314,3 @@ func describeSuspicions(peers []status.Peer, a *election.State) {
 		}
 	}
 }
-
-// PeerElectionTimeout returns the election timeout that a peer has published, or else this member's. While
-// fast elections are off, it favors no peer, because PeerHealth cannot tell whether that peer works.
-func (t *Transport) PeerElectionTimeout(id types.ID) time.Duration {
-	if t.cfg.Members == nil {
-		return t.cfg.ElectionTimeout
-	}
-
-	t.driver.mu.Lock()
-	defer t.driver.mu.Unlock()
-
-	arbiter := t.driver.engine.Arbiter()
-	if arbiter.State().Mode == election.Off {
-		return t.cfg.ElectionTimeout
-	}
-	return arbiter.ElectionTimeout(fabric.MemberID(id))
-}
-
-// PeerHealth reports whether a peer is suspected of having failed, and whether it has announced that
-// it cannot apply entries or is otherwise impaired. Both are false while fast elections are off.
-func (t *Transport) PeerHealth(id types.ID) (suspected, applyStalled bool) {
-	if t.cfg.Members == nil {
-		return false, false
-	}
-
-	t.driver.mu.Lock()
-	state := t.driver.engine.Arbiter().State()
-	t.driver.mu.Unlock()
-
-	for _, p := range state.Peers {
-		if p.ID == fabric.MemberID(id) && state.Mode != election.Off {
-			return p.Suspected, p.ApplyStalled
-		}
-	}
-	return false, false
-}

@@ -40,6 +40,7 @@ func (t *Transport) State() status.Member {
 		}
 
 		s.Health = t.health.describe()
+		s.Placement = t.placement.describe()
 		s.Elections, detected = t.membership.describeElections()
 		t.orderer.describe(&s)
 		if t.cfg.QuorumReads || t.cfg.EarlyCommit {

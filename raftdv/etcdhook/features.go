@@ -35,7 +35,7 @@ const (
 	// DataCheck makes the member check its records and compare its keys with its peers'.
 	DataCheck Feature = "data-check"
 	// LeaderTransfer makes a leader pass leadership on if its disk is slow or its data is damaged, and with
-	// [Settings.Drain] before a defragmentation.
+	// [Settings.Drain] before a defragmentation. [Settings.PlaceLeader] has no effect without it.
 	LeaderTransfer Feature = "leader-transfer"
 	// RollbackDetection reports a member whose data directory was rolled back or restored. That member
 	// exits if raft would panic, or if a majority agrees on other data.
@@ -60,6 +60,8 @@ func (s Settings) engineOptions() engine.Options {
 	o.EarlyCommit = o.EarlyCommit && s.Uses(EarlyCommit)
 	o.DataCheck = o.DataCheck && s.Uses(DataCheck)
 	o.LeaderTransfer = o.LeaderTransfer && s.Uses(LeaderTransfer)
+	o.Placement = o.LeaderTransfer && s.PlaceLeader
+	o.LeaderPriority = s.LeaderPriority
 	o.RollbackDetection = o.RollbackDetection && s.Uses(RollbackDetection)
 
 	o.Elections, _ = transport.ParseElectionMode(string(s.Elections)) // Validate has checked the name.

@@ -23,7 +23,7 @@ func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
 	}
 	// These options only tune a feature that another option enables, so the page need not list
 	// them.
-	tuning := []string{"listen-udp", "advertise-udp", priorityName, "disable", "control-timeout"}
+	tuning := []string{"listen-udp", "advertise-udp", "priority", "disable", "control-timeout"}
 	for _, o := range options {
 		want := "| `--" + o.flag() + "` |"
 		if o.def != "" {

@@ -25,7 +25,6 @@ func (m *Member) configureHealth() {
 		Server:          m.server,
 		Transport:       m.transport,
 		RaftStatus:      func() raft.Status { return m.node.Status() },
-		RaftStep:        func(ctx context.Context, msg *raftpb.Message) error { return m.node.Step(ctx, msg) },
 		ElectionTimeout: c.ElectionTimeout,
 		Drain:           m.drain,
 	}

@@ -107,6 +107,8 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		CheckQuorum:     true, // etcd always enables it.
 		Members:         membersOf(server),
 
+		Placement:            o.Placement,
+		LeaderPriority:       o.LeaderPriority,
 		DropTransferRequests: s.dropTransferRequests,
 
 		Audit:            o.Audit,

@@ -21,8 +21,8 @@ import (
 
 const (
 	flagPrefix = "dv-"
-	// priorityName is the only numeric option.
-	priorityName = "priority"
+	// numberArg is the argument of the numeric options.
+	numberArg = "number"
 	// fileKey is the top-level key of the configuration file.
 	fileKey = "dv"
 	// listenKey is etcd's configuration key for the peer listeners.
@@ -94,8 +94,8 @@ var options = []option{
 		set:  func(s *Settings, v string) error { return setString(&s.AdvertiseUDP, v) },
 	},
 	{
-		name: priorityName,
-		arg:  "number",
+		name: "priority",
+		arg:  numberArg,
 		def:  "0",
 		help: "Socket priority (SO_PRIORITY) of the traffic to peers except snapshots, for queueing disciplines " +
 			"such as taprio: 1 to 6, or up to 15 with CAP_NET_ADMIN; 0 leaves it unset.",
@@ -134,6 +134,14 @@ var options = []option{
 			transport.MinSuspectAfter.String() +
 			", but raft's own timers decide if election-timeout is above 1000).",
 		set: func(s *Settings, v string) error { return setDuration(&s.SuspectAfter, v) },
+	},
+	{
+		name: "leader-priority",
+		arg:  numberArg,
+		def:  "0",
+		help: "Preference for this member as the leader, from -100 to 100. The healthy member with the highest " +
+			"priority leads; among equals, leadership moves only to one that is clearly nearer to a majority.",
+		set: func(s *Settings, v string) error { return setNumber(&s.LeaderPriority, v) },
 	},
 	{
 		name: "delivery",
@@ -351,7 +359,7 @@ func scalar(name string, v any) (string, error) {
 	case string:
 		return v, nil
 	case int:
-		if name == priorityName {
+		if slices.ContainsFunc(options, func(o option) bool { return o.name == name && o.arg == numberArg }) {
 			return strconv.Itoa(v), nil
 		}
 	case bool:

@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/placement"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -99,6 +100,11 @@ type Settings struct {
 	// SuspectAfter is the minimum time that the leader must be silent before it is suspected. The
 	// default is 50ms, or etcd's election timeout if that exceeds 1s.
 	SuspectAfter time.Duration
+	// PlaceLeader makes a leader hand over to a healthy voter that has a higher LeaderPriority, or that has been
+	// clearly nearer to a majority for a minute. It takes effect while all voters set it, as the etcd-dv command does.
+	PlaceLeader bool
+	// LeaderPriority is this member's preference as the leader, from -100 to 100. It requires PlaceLeader.
+	LeaderPriority int
 	// Delivery is "direct" or "ordered", which delivers appends, vote requests and leadership
 	// transfers in one global order. The default is "direct".
 	Delivery string
@@ -198,6 +204,7 @@ func (s Settings) Validate() error {
 		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
 		s.validSuspectAfter(),
+		s.validLeaderPriority(),
 		s.validControlTimeout(),
 	)
 }
@@ -217,6 +224,18 @@ func (s Settings) validEarlyAnswers() error {
 func (s Settings) validSuspectAfter() error {
 	if s.SuspectAfter != 0 && s.SuspectAfter < transport.MinSuspectAfter {
 		return fmt.Errorf("dv-suspect-after=%v is too short: use at least %v", s.SuspectAfter, transport.MinSuspectAfter)
+	}
+	return nil
+}
+
+func (s Settings) validLeaderPriority() error {
+	switch {
+	case s.LeaderPriority < placement.MinPriority || s.LeaderPriority > placement.MaxPriority:
+		return fmt.Errorf("dv-leader-priority=%d is out of range: use %d to %d",
+			s.LeaderPriority, placement.MinPriority, placement.MaxPriority)
+	case s.LeaderPriority != 0 && !s.PlaceLeader:
+		return errors.New("dv-leader-priority is set, but this program does not place its leader: " +
+			"drop the setting, or set Settings.PlaceLeader")
 	}
 	return nil
 }

@@ -32,6 +32,8 @@ type Member struct {
 	Health *Health `json:"health,omitempty"`
 	// Elections is nil if the transport does not know the cluster's membership.
 	Elections *Elections `json:"elections,omitempty"`
+	// Placement is nil unless the member takes part in placing the leader.
+	Placement *Placement `json:"placement,omitempty"`
 	Order     *Order     `json:"order,omitempty"`
 	// Relays is nil if relays are disabled.
 	Relays *Relays `json:"relays,omitempty"`

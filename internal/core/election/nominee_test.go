@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/placement"
 )
 
 // descendingTimeouts ranks the members in the opposite order to their IDs.
@@ -87,8 +88,50 @@ func TestShorterElectionTimeoutDoesNotFavorSuccessorThatLags(t *testing.T) {
 	lagging := &peer{row: section{electionTimeout: time.Second}}
 	current := &peer{row: section{electionTimeout: time.Minute, lower: entry{index: 1}}}
 
-	if isBetterSuccessor(lagging, current) || !isBetterSuccessor(current, lagging) {
+	if h := new(handOver); h.isBetterSuccessor(lagging, current) || !h.isBetterSuccessor(current, lagging) {
 		t.Error("the successor that has caught up is not preferred")
+	}
+}
+
+func TestNomineeHasTheBestRankUnlessItIsDistant(t *testing.T) {
+	type reports = map[uint64]placement.Report
+	for name, tc := range map[string]struct {
+		reports reports
+		want    uint64
+	}{
+		"equals":           {reports{1: {}, 2: {}, 3: {}}, 1},
+		"nearer":           {reports{1: {Distance: 2 * ms}, 2: {}, 3: {Distance: ms}}, 3},
+		"unmeasured":       {reports{1: {Distance: placement.Unknown}, 2: {}, 3: {Distance: 90 * ms}}, 3},
+		"preferred":        {reports{1: {}, 2: {}, 3: {Priority: 1, Distance: 9 * ms}}, 3},
+		"avoided":          {reports{1: {Priority: -1}, 2: {}, 3: {}}, 3},
+		"distant favorite": {reports{1: {Priority: 9, Distance: 60 * ms}, 2: {}, 3: {}}, 3},
+		"all are distant":  {reports{1: {Distance: 50 * ms}, 2: {}, 3: {Priority: 1, Distance: 60 * ms}}, 3},
+
+		// A member of an earlier release goes by the IDs, so all do.
+		"a follower takes no part": {reports{2: {}, 3: {Priority: 1}}, 1},
+		"the leader took no part":  {reports{1: {}, 3: {Priority: 1}}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(10) {
+				w := newWorld(setup{seed: seed, voters: 3, mode: On, preVote: true, checkQuorum: true})
+				for id, report := range tc.reports {
+					w.node(id).arb.SetReport(report)
+				}
+				leader := w.node(2)
+				w.at(ms, func() {
+					must(leader.rn.Campaign())
+					w.pump(leader)
+				})
+				w.run(warmUp, nil)
+
+				w.crash(leader, false)
+				w.run(w.now+400*ms, nil)
+				wantLeader(t, w, tc.want)
+				if w.attempts > 1 {
+					t.Errorf("seed %d: the election took %d attempts", seed, w.attempts)
+				}
+			}
+		})
 	}
 }
 
@@ -106,13 +149,13 @@ func TestPeerMayChangeItsElectionTimeoutOnlyByRestarting(t *testing.T) {
 
 	row.Incarnation++
 	must(observer.Row(c.now, &row))
-	if got := observer.ElectionTimeout(2); got != time.Minute {
+	if got := observer.Rank(2).ElectionTimeout; got != time.Minute {
 		t.Errorf("after a restart, the timeout is %v, want 1m", got)
 	}
 
 	// The peer may return as stock etcd.
 	observer.Down(c.now, 2)
-	if got := observer.ElectionTimeout(2); got != observer.cfg.ElectionTimeout {
+	if got := observer.Rank(2).ElectionTimeout; got != observer.cfg.ElectionTimeout {
 		t.Errorf("after an exit, the timeout is %v, want the observer's own", got)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/suspect"
+	"github.com/raftdv/dv/internal/core/placement"
 )
 
 // A roster holds the configuration, the latest row of each peer, and whether that peer is alive.
@@ -17,6 +18,10 @@ type roster struct {
 	members  Members
 	peers    []*peer           // all other members, sorted by ID
 	voterIDs []fabric.MemberID // IDs of the voting peers; the slice is replaced, never modified
+
+	// report is this member's own, and is valid if reports is set.
+	report  placement.Report
+	reports bool
 }
 
 var errTooMany = errors.New("election: too many members")
@@ -125,14 +130,6 @@ func (r *roster) participates(p *peer) bool {
 	return p.row.is(flagActs) || (r.mode == Observe && p.row.is(flagObserves))
 }
 
-// electionTimeout implements Arbiter.ElectionTimeout.
-func (r *roster) electionTimeout(id fabric.MemberID) time.Duration {
-	if p := r.peer(id); p != nil && p.seen {
-		return p.row.electionTimeout
-	}
-	return r.cfg.ElectionTimeout
-}
-
 // leaderLastEntry returns the last entry that the leader id, in its row, reports having sent.
 func (r *roster) leaderLastEntry(id fabric.MemberID) entry {
 	if p := r.peer(id); p != nil && p.seen && p.row.claim.isLeader(id) {
@@ -178,6 +175,7 @@ func (r *roster) installRow(p *peer, row *fabric.Row) {
 	p.incarnation = row.Incarnation
 	p.version = row.Version
 	p.seen = true
+	p.rowAt = r.now
 
 	// The row may announce another heartbeat interval.
 	p.SetBeat(p.beat(&r.cfg), r.cfg.limits())

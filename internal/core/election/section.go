@@ -9,9 +9,10 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
+	"github.com/raftdv/dv/internal/core/placement"
 )
 
-// The election section of a row (sectionid.Election, version 5) has the following layout. All
+// The election section of a row (sectionid.Election, version 6) has the following layout. All
 // numbers are little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
@@ -24,7 +25,7 @@ import (
 //	                                    512 wants frequent heartbeats from the leader, 1024 receives a burst,
 //	                                    2048 misses the leader,
 //	                                    4096 has pre-vote, 8192 has invited a campaign,
-//	                                    16384 the endorsement is binding
+//	                                    16384 the endorsement is binding, 32768 takes part in placement
 //	    24     8  endorsement term      increases
 //	    32     4  endorsement attempt   increases within a term
 //	    36     4  number of peer IDs    any
@@ -37,13 +38,16 @@ import (
 //	   104     8  election timeout      none; the configured value in nanoseconds
 //	   112    8n  peer IDs              any
 //	112+8n     8  charged member        any; see budget.endedBy
+//	120+8n     8  placement report      any; see appendReport
 //
 // A position may decrease, because a new leader may truncate the log. Later versions append fields
-// at the end.
+// at the end. Version 5 lacks the report.
 const (
-	sectionVersion  = 5
-	sectionFixedLen = 112
-	endedByLen      = 8
+	sectionVersion    = 6
+	minSectionVersion = 5
+	sectionFixedLen   = 112
+	endedByLen        = 8
+	reportLen         = 8
 )
 
 // Values of claim.kind: the term has no known candidate or leader, has a candidate, or has a
@@ -70,6 +74,7 @@ const (
 	flagPreVote
 	flagInvited
 	flagEndorsing
+	flagReports
 	knownFlags = 1<<iota - 1
 )
 
@@ -139,6 +144,7 @@ type section struct {
 	heard           uint64
 	electionTimeout time.Duration
 	ids             []fabric.MemberID
+	report          placement.Report // valid with flagReports
 }
 
 // is reports whether s has one of the given flags.
@@ -180,7 +186,7 @@ func (s *section) hears(id fabric.MemberID) bool {
 }
 
 func (s *section) append(dst []byte) []byte {
-	var room [sectionFixedLen + 8*MaxMembers + endedByLen]byte
+	var room [sectionFixedLen + 8*MaxMembers + endedByLen + reportLen]byte
 	v := room[:0]
 
 	le := binary.LittleEndian
@@ -204,6 +210,7 @@ func (s *section) append(dst []byte) []byte {
 		v = le.AppendUint64(v, uint64(id))
 	}
 	v = le.AppendUint64(v, uint64(s.endedBy))
+	v = s.appendReport(v)
 
 	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Election, Version: sectionVersion, Value: v})
 }
@@ -212,15 +219,19 @@ func (s *section) append(dst []byte) []byte {
 func (s *section) parse(raw *fabric.Section) error {
 	le := binary.LittleEndian
 	b := raw.Value
-	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
+	if raw.Version < minSectionVersion || len(b) < sectionFixedLen {
 		return fmt.Errorf("election state is truncated or has an unsupported version: version %d, %d bytes",
 			raw.Version, len(b))
 	}
 
 	// A later version may have more fields and flags.
-	knownVersion := raw.Version == sectionVersion
+	knownVersion := raw.Version <= sectionVersion
 	n := le.Uint32(b[36:])
-	want := sectionFixedLen + 8*int(n) + endedByLen
+	reportAt := sectionFixedLen + 8*int(n) + endedByLen
+	want := reportAt
+	if raw.Version > minSectionVersion {
+		want += reportLen
+	}
 	tooLong := knownVersion && len(b) > want
 	if n > MaxMembers || len(b) < want || tooLong {
 		return fmt.Errorf("election state of version %d lists %d members, which does not match its length of %d bytes",
@@ -241,7 +252,7 @@ func (s *section) parse(raw *fabric.Section) error {
 		},
 		progress:        le.Uint64(b[48:]),
 		transfer:        fabric.MemberID(le.Uint64(b[56:])),
-		endedBy:         fabric.MemberID(le.Uint64(b[want-endedByLen:])),
+		endedBy:         fabric.MemberID(le.Uint64(b[reportAt-endedByLen:])),
 		lower:           entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
 		upper:           entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
 		heard:           le.Uint64(b[96:]),
@@ -252,10 +263,44 @@ func (s *section) parse(raw *fabric.Section) error {
 		s.ids = append(s.ids, fabric.MemberID(le.Uint64(b[sectionFixedLen+8*i:])))
 	}
 
+	if want > reportAt {
+		s.parseReport(b[reportAt:])
+	}
+
 	if knownVersion && (s.flags&^knownFlags != 0 || s.heard>>n != 0) {
 		return fmt.Errorf("reserved bits are set: flags %#x, mask %#x for %d members", s.flags, s.heard, n)
 	}
 	return s.validate()
+}
+
+// appendReport appends s.report, which has this layout:
+//
+//	offset  size  field
+//	     0     1  priority, signed
+//	     1     1  recent transfers
+//	     2     2  seconds since the last transfer
+//	     4     2  distance in milliseconds
+//	     6     1  reason
+//	     7     1  one plus the index of the successor among the peer IDs, or 0
+func (s *section) appendReport(dst []byte) []byte {
+	r := &s.report
+	dst = append(dst, byte(r.Priority), byte(r.Transfers))
+	dst = binary.LittleEndian.AppendUint16(dst, uint16(r.LastTransfer/time.Second))
+	dst = binary.LittleEndian.AppendUint16(dst, uint16(r.Distance/time.Millisecond))
+	return append(dst, byte(r.Reason), byte(slices.Index(s.ids, r.Successor)+1))
+}
+
+func (s *section) parseReport(b []byte) {
+	s.report = placement.Report{
+		Priority:     int(int8(b[0])),
+		Transfers:    int(b[1]),
+		LastTransfer: time.Duration(binary.LittleEndian.Uint16(b[2:])) * time.Second,
+		Distance:     time.Duration(binary.LittleEndian.Uint16(b[4:])) * time.Millisecond,
+		Reason:       placement.Reason(b[6]),
+	}
+	if i := int(b[7]) - 1; i >= 0 && i < len(s.ids) {
+		s.report.Successor = s.ids[i]
+	}
 }
 
 func (s *section) validate() error {
@@ -282,6 +327,8 @@ func (s *section) needsPublishing(old *section) bool {
 	case s.flags != old.flags || s.endorsement != old.endorsement:
 		return true
 	case s.heard != old.heard || !slices.Equal(s.ids, old.ids):
+		return true
+	case s.report.Distance != old.report.Distance || s.report.Transfers != old.report.Transfers:
 		return true
 	}
 

@@ -63,7 +63,7 @@ func (h *handOver) update() {
 
 	var successor *peer
 	for _, p := range h.roster.peers {
-		if h.canTakeOver(p) && (successor == nil || isBetterSuccessor(p, successor)) {
+		if h.canTakeOver(p) && (successor == nil || h.isBetterSuccessor(p, successor)) {
 			successor = p
 		}
 	}
@@ -80,11 +80,11 @@ func (h *handOver) update() {
 	}
 }
 
-// isBetterSuccessor prefers the longer log, and then the shorter election timeout. There is only one attempt,
+// isBetterSuccessor prefers the longer log, and then the better rank. There is only one attempt,
 // and a peer that is behind may have just stopped.
-func isBetterSuccessor(p, o *peer) bool {
+func (h *handOver) isBetterSuccessor(p, o *peer) bool {
 	if p.row.lower == o.row.lower {
-		return p.row.electionTimeout < o.row.electionTimeout
+		return h.roster.rank(p.id).Compare(h.roster.rank(o.id)) < 0
 	}
 	return o.row.lower.less(p.row.lower)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/core/placement"
 	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
@@ -93,6 +94,9 @@ type Config struct {
 	// Health, if not nil, makes this member judge and publish its health (health.go). The caller must call
 	// Configured and Health.Update.
 	Health *health.Config
+	// Placement, if not nil, makes a leader hand over to a voter that is clearly better (placement.go). It requires
+	// Elections and ProposalID. The caller must call Stored and Sample, and tell Transfers of the program's requests.
+	Placement *placement.Config
 	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure,
 	// once the warm-up period is over. The default is 1s.
 	IdleAfter time.Duration

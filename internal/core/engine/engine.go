@@ -32,6 +32,8 @@ type Engine struct {
 	Audit      *Audit      // feeds the auditor
 	DataCheck  *DataCheck  // compares the members' state machines
 	Health     *Health     // judges this member's health
+	Transfers  *Transfers  // transfers leadership
+	Placement  *Placement  // decides which member should lead
 	Order      *Order      // delivers raft's messages in one order
 
 	rows      *rows          // raft's acks in the row
@@ -55,6 +57,8 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 	positions := &positions{env: env, enabled: cfg.QuorumReads || cfg.EarlyCommit}
 	dataCheck := newDataCheck(env)
 	retries := newRetries(env)
+	transfers := &Transfers{env: env}
+	health := newHealth(env, dataCheck, transfers)
 	return &Engine{
 		env:        env,
 		Outbox:     &env.outbox,
@@ -66,7 +70,9 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 		Rollback:   &Rollback{env: env},
 		Audit:      &Audit{env: env, nextAt: now.Mono + auditEvery},
 		DataCheck:  dataCheck,
-		Health:     newHealth(env, dataCheck),
+		Health:     health,
+		Transfers:  transfers,
+		Placement:  newPlacement(env, health, transfers),
 		Order:      newOrder(env),
 		rows:       &rows{env: env, writer: wire.NewRowWriter(cfg.Self)},
 		flow:       &flow{env: env},
@@ -192,7 +198,9 @@ func (e *Engine) distribute(out election.Output) {
 		for _, rejection := range out.Rejections {
 			e.out.Raft = append(e.out.Raft, ToRaft{Message: rejection, Campaign: true})
 		}
-		e.out.Raft = append(e.out.Raft, ToRaft{Message: m, Campaign: m.GetType() == raftpb.MsgTimeoutNow})
+		if campaign := m.GetType() == raftpb.MsgTimeoutNow; campaign || !e.Transfers.isRequested() {
+			e.out.Raft = append(e.out.Raft, ToRaft{Message: m, Campaign: campaign})
+		}
 	}
 
 	if out.Publish {

@@ -4,27 +4,30 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/core/placement"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Health connects a health.Monitor to the rows and the arbiter. Its exported methods other than Due
-// require Config.Health.
+// and Rank require Config.Health.
 type Health struct {
 	*env
 	dataCheck *DataCheck
+	transfers *Transfers
 	monitor   *health.Monitor // nil without Config.Health
 }
 
-func newHealth(env *env, dataCheck *DataCheck) *Health {
-	h := &Health{env: env, dataCheck: dataCheck}
+func newHealth(env *env, dataCheck *DataCheck, transfers *Transfers) *Health {
+	h := &Health{env: env, dataCheck: dataCheck, transfers: transfers}
 	if env.cfg.Health != nil {
 		h.monitor = health.New(*env.cfg.Health, env.now)
 	}
@@ -53,33 +56,55 @@ func (h *Health) Update(now endpoint.Instant, local *health.Local) {
 // Monitor returns the state machine. The caller may only query it.
 func (h *Health) Monitor() *health.Monitor { return h.monitor }
 
-// BeginTransfer is [health.Monitor.BeginTransfer]. It also passes over the peers that are suspected or
-// excluded, and those whose data is in doubt.
-func (h *Health) BeginTransfer(progress func(fabric.MemberID) (match uint64, ok bool)) (health.Transfer, bool) {
-	var suspected []fabric.MemberID
-	if h.arbiter != nil {
-		state := h.arbiter.State()
-		for _, p := range state.Peers {
-			// A stock peer may be silent while it is healthy.
-			if p.Suspected && state.Mode != election.Off {
-				suspected = append(suspected, p.ID)
-			}
-		}
+// BeginTransfer begins a transfer of leadership if [health.Monitor.BeginTransfer] says so. status is the current
+// one of the local raft. BeginTransfer passes over the peers that lag, are suspected or barred, or whose data is
+// in doubt.
+func (h *Health) BeginTransfer(now endpoint.Instant, status *raft.Status) (health.Transfer, bool) {
+	h.begin(now)
+	term := status.GetTerm()
+	if status.RaftState != raft.StateLeader || status.LeadTransferee != 0 || h.transfers.isBusy(term) {
+		return health.Transfer{}, false
 	}
-	compared := h.dataCheck.State().Peers
 
-	return h.monitor.BeginTransfer(func(id fabric.MemberID) (s health.Successor, ok bool) {
-		doubtful := slices.ContainsFunc(compared, func(p datacheck.Peer) bool { return p.ID == id && p.Doubtful() })
-		if doubtful || slices.Contains(suspected, id) || h.peers.isBarred(id) {
-			return s, false
-		}
-
-		if h.arbiter != nil {
-			s.ElectionTimeout = h.arbiter.ElectionTimeout(id)
-		}
-		s.Match, ok = progress(id)
-		return s, ok
+	transfer, ok := h.monitor.BeginTransfer(func(id fabric.MemberID) (health.Successor, bool) {
+		s := health.Successor{Rank: h.Rank(id), Match: status.Progress[uint64(id)].Match}
+		excluded := s.Rank.Condition == placement.Suspected || h.peers.isBarred(id) || h.isInDoubt(id)
+		return s, !excluded && health.CaughtUp(status, uint64(id))
 	})
+	if ok {
+		h.transfers.start(ownTransfer{successor: transfer.To, term: term, abortAt: h.now + transfer.Patience})
+	}
+	return transfer, ok
+}
+
+// Rank returns the rank of a peer as a successor of this member. It does not know whether the peer lags.
+func (h *Health) Rank(id fabric.MemberID) (rank placement.Rank) {
+	if h.arbiter != nil {
+		rank = h.arbiter.Rank(id)
+	}
+	if h.monitor != nil {
+		rank.Condition = max(rank.Condition, h.monitor.Condition(id))
+	}
+	return rank
+}
+
+func (h *Health) isInDoubt(id fabric.MemberID) bool {
+	return slices.ContainsFunc(h.dataCheck.State().Peers, func(p datacheck.Peer) bool {
+		return p.ID == id && p.Doubtful()
+	})
+}
+
+func (h *Health) hasSymptoms() bool { return h.monitor != nil && h.monitor.Own().Symptoms != 0 }
+
+// isAsHealthy reports whether a peer is going to stay, and has no fault that this member lacks.
+func (h *Health) isAsHealthy(id fabric.MemberID) bool {
+	if h.monitor == nil {
+		return true
+	}
+
+	account, measured := h.monitor.Account(id)
+	isWorse := account.Impaired != 0 || account.Symptoms&^h.monitor.Own().Symptoms != 0
+	return measured && !account.Stopping && !isWorse && !h.isInDoubt(id)
 }
 
 func (h *Health) configured(m *election.Members) {

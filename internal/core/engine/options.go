@@ -6,6 +6,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/core/placement"
 	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
@@ -24,6 +25,9 @@ type Options struct {
 	Health         bool
 	LeaderTransfer bool
 	Drain          bool
+	// Placement enables Config.Placement, if Retries is set too. LeaderPriority is this member's.
+	Placement      bool
+	LeaderPriority int
 
 	// Config documents these fields.
 	RollbackDetection bool
@@ -47,6 +51,7 @@ func Defaults() Options {
 		Retries:           true,
 		Health:            true,
 		LeaderTransfer:    true,
+		Placement:         true,
 		QuorumReads:       true,
 		EarlyCommit:       true,
 		Confirm:           true,
@@ -122,6 +127,11 @@ func (o Options) Config(p Process) Config {
 			PreVote:     p.PreVote,
 			CheckQuorum: p.CheckQuorum,
 		}
+	}
+
+	// Raft drops proposals during a transfer.
+	if o.Placement && o.Retries && p.KnowsMembers {
+		cfg.Placement = &placement.Config{Priority: o.LeaderPriority, ElectionTimeout: p.Timers.ElectionTimeout}
 	}
 
 	p.Timers.apply(&cfg)

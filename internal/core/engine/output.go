@@ -32,6 +32,8 @@ type Output struct {
 	DataCheckFindings bool
 	// HealthChanged is set when the cause of some member has changed, or whether it is impaired or drains.
 	HealthChanged bool
+	// Move is the transfer of leadership for placement that Raft begins, or nil.
+	Move *Move
 	// Rollbacks lists events about members whose disks were rolled back.
 	Rollbacks []RollbackEvent
 	// Raft lists messages to pass to raft, in order and before the message that Receive has
@@ -76,7 +78,7 @@ func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
 	forAuditor := o.Audit != nil
 	forRequests := o.Read.Question != 0 || o.Unannounced != Unannounced{} || o.Confirm
-	forStatus := o.DataCheckFindings || o.HealthChanged
+	forStatus := o.DataCheckFindings || o.HealthChanged || o.Move != nil
 	if forDisk || forAuditor || forRequests || forStatus {
 		return false
 	}

@@ -164,6 +164,14 @@ func (r *Retries) sent(msgs []*raftpb.Message) {
 	}
 }
 
+// leading returns the term that this member leads, as far as it knows, or 0.
+func (r *Retries) leading() uint64 {
+	if r.term > r.leads {
+		return 0
+	}
+	return r.leads
+}
+
 func (r *Retries) lead(term uint64) {
 	if term > r.leads {
 		r.leads = term

@@ -23,7 +23,7 @@ type Account struct {
 	// Draining is set while clients should use another member, and Refusing if they are also refused.
 	Draining bool
 	Refusing bool
-	// Stopping is only passed on to operators. No decision of a member depends on it.
+	// Stopping is set once the member has begun to shut down.
 	Stopping bool
 
 	// Lag is the number of committed entries after Applied, and ApplyWait is how long one of them has

@@ -1,12 +1,14 @@
 package health
 
 import (
+	"cmp"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/placement"
 )
 
 // These durations grow with the election timeout.
@@ -21,6 +23,9 @@ const (
 	calmAfter        = 2 * time.Minute
 )
 
+// A transfer is given one in patienceShare of the election timeout.
+const patienceShare = 4
+
 // A backoff spaces the attempts to transfer leadership.
 type backoff struct {
 	pause time.Duration
@@ -31,6 +36,8 @@ type backoff struct {
 type Transfer struct {
 	To    fabric.MemberID
 	Cause Symptoms
+	// Patience is how long the transfer may take. Writes wait for as long as it lasts.
+	Patience time.Duration
 }
 
 // TransferCause returns the symptom for which this member should not lead, or 0. It is also 0 during the
@@ -75,10 +82,9 @@ func CaughtUp(leader *raft.Status, follower uint64) bool {
 
 // A Successor describes a peer that could take over from the leader.
 type Successor struct {
+	Rank placement.Rank
 	// Match is the last index in the peer's log.
 	Match uint64
-	// ElectionTimeout is the peer's own. Operators lengthen it to keep a member from leading.
-	ElectionTimeout time.Duration
 }
 
 // BeginTransfer is called at a leader. It returns false unless the leader must transfer leadership now.
@@ -97,18 +103,7 @@ func (m *Monitor) BeginTransfer(describe func(fabric.MemberID) (Successor, bool)
 			continue
 		}
 
-		var better bool
-		switch {
-		case best == nil:
-			better = true
-		case m.hasSymptoms(p) != m.hasSymptoms(best):
-			better = m.hasSymptoms(best)
-		case s.ElectionTimeout != toBeat.ElectionTimeout:
-			better = s.ElectionTimeout < toBeat.ElectionTimeout
-		default:
-			better = s.Match > toBeat.Match
-		}
-		if better {
+		if best == nil || cmp.Or(s.Rank.Compare(toBeat.Rank), cmp.Compare(toBeat.Match, s.Match)) < 0 {
 			best = p
 			toBeat = s
 		}
@@ -117,11 +112,35 @@ func (m *Monitor) BeginTransfer(describe func(fabric.MemberID) (Successor, bool)
 		return Transfer{}, false
 	}
 
+	// Only a leader with a slow disk should need long.
+	patience := m.cfg.ElectionTimeout / patienceShare
+	if cause == DiskSlow {
+		patience = m.cfg.ElectionTimeout
+	}
+
 	m.extendBackoff()
-	return Transfer{To: best.id, Cause: cause}, true
+	return Transfer{To: best.id, Cause: cause, Patience: patience}, true
 }
 
-func (m *Monitor) hasSymptoms(p *peer) bool { return m.isMeasured(p) && p.report.Symptoms != 0 }
+// Condition returns how fit a peer is to lead, as far as the monitor can tell.
+func (m *Monitor) Condition(id fabric.MemberID) placement.Condition {
+	switch p := m.peer(id); {
+	case p == nil || !m.hears(p):
+		return placement.Suspected
+	case m.isMeasured(p) && p.report.Symptoms != 0:
+		return placement.HasSymptoms
+	}
+	return placement.Healthy
+}
+
+// Account returns the current account of a peer, and false if there is none.
+func (m *Monitor) Account(id fabric.MemberID) (Account, bool) {
+	p := m.peer(id)
+	if p == nil || !m.isMeasured(p) {
+		return Account{}, false
+	}
+	return p.report.Account, true
+}
 
 func (m *Monitor) canTakeOver(p *peer, cause Symptoms) bool {
 	cannotApply := m.isMeasured(p) && p.report.cannotApply

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/placement"
 )
 
 func refuseClients(cfg *Config) { cfg.Refuses = true }
@@ -61,7 +62,7 @@ func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
 		c.run(5 * time.Second)
 
 		got, _ := c.members[0].BeginTransfer(func(id fabric.MemberID) (Successor, bool) {
-			return Successor{Match: uint64(id)}, true
+			return Successor{Rank: placement.Rank{Condition: c.members[0].Condition(id)}, Match: uint64(id)}, true
 		})
 		if got.To != tc.want {
 			t.Errorf("%s: got %+v, want the successor %d", name, got, tc.want)
@@ -72,8 +73,8 @@ func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
 func TestShorterElectionTimeoutDecidesAmongHealthySuccessorsThatHaveCaughtUp(t *testing.T) {
 	const distant, near = 2, 3
 	successors := map[fabric.MemberID]Successor{
-		distant: {Match: 11, ElectionTimeout: 5 * time.Second},
-		near:    {Match: 10, ElectionTimeout: time.Second},
+		distant: {Match: 11, Rank: placement.Rank{ElectionTimeout: 5 * time.Second}},
+		near:    {Match: 10, Rank: placement.Rank{ElectionTimeout: time.Second}},
 	}
 
 	for name, tc := range map[string]struct {
@@ -94,7 +95,9 @@ func TestShorterElectionTimeoutDecidesAmongHealthySuccessorsThatHaveCaughtUp(t *
 		c.run(5 * time.Second)
 
 		got, _ := leader.BeginTransfer(func(id fabric.MemberID) (Successor, bool) {
-			return successors[id], id != near || !tc.nearLags
+			s := successors[id]
+			s.Rank.Condition = leader.Condition(id)
+			return s, id != near || !tc.nearLags
 		})
 		if got.To != tc.want {
 			t.Errorf("%s: got %+v, want the successor %d", name, got, tc.want)

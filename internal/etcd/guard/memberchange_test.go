@@ -7,6 +7,7 @@ import (
 	"log"
 	"math"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,11 +48,20 @@ type testLeader struct {
 	stalled   bool            // the apply loop makes no progress
 	unapplied []*raftpb.Entry // committed entries that wait for the apply loop
 	sent      []*raftpb.Message
+
+	requests   atomic.Int32 // for a transfer, as the transport counts them
+	byOperator atomic.Bool  // the operator has made the latest
 }
 
 func (l *testLeader) ApplyWait(index uint64) <-chan struct{} { return l.applied.Wait(index) }
 
 func (l *testLeader) DependsOnRelay(id types.ID) bool { return slices.Contains(l.relayed, id) }
+
+func (l *testLeader) BeginTransferRequest(_ context.Context, _ uint64, byOperator bool) (end func()) {
+	l.byOperator.Store(byOperator)
+	l.requests.Add(1)
+	return func() { l.requests.Add(-1) }
+}
 
 // newTestLeader returns the leader of the voters 1 to size. Unless guarded is set, it uses the plain
 // node of raft, as stock etcd does.

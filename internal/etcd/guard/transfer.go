@@ -18,6 +18,13 @@ const (
 	briefCatchUp = 50 * time.Millisecond
 )
 
+type shutdownKey struct{}
+
+// ForShutdown returns a context for the transfer of a leader that shuts down, whose successor no operator has chosen.
+func ForShutdown(ctx context.Context) context.Context {
+	return context.WithValue(ctx, shutdownKey{}, true)
+}
+
 // TransferLeadership implements raft.Node. Raft drops writes during a transfer, and abandons it after an
 // election timeout, which is too short for a successor that must first fetch a burst of writes. The call
 // therefore blocks until the successor has nearly caught up, and writes are appended as usual meanwhile. As in
@@ -26,6 +33,8 @@ func (n *Node) TransferLeadership(ctx context.Context, lead, successor uint64) {
 	request := n.transferRequests.Add(1)
 	term := n.Status().GetTerm()
 
+	end := n.links.BeginTransferRequest(ctx, successor, ctx.Value(shutdownKey{}) == nil)
+	defer end()
 	n.awaitSuccessor(ctx, successor)
 
 	// In a later term, raft would forward the request, and depose the new leader.

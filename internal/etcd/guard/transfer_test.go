@@ -200,3 +200,25 @@ func TestWritesForwardedDuringFailedTransferAreNeverAppended(t *testing.T) {
 		}
 	})
 }
+
+func TestTransportKnowsOfARequestForAsLongAsItWaits(t *testing.T) {
+	for _, byOperator := range []bool{true, false} {
+		bubble.Test(t, func(t *testing.T) {
+			ctx := t.Context()
+			if !byOperator {
+				ctx = ForShutdown(ctx)
+			}
+
+			l := newBusyLeader(t, true, 3)
+			l.transfer(ctx)
+			if l.requests.Load() != 1 || l.byOperator.Load() != byOperator {
+				t.Errorf("%d requests wait, by the operator: %t; want 1, %t", l.requests.Load(), l.byOperator.Load(), byOperator)
+			}
+
+			l.fetch(5*testTick, successor)
+			if !l.toldToCampaign(successor) || l.requests.Load() != 0 {
+				t.Errorf("%d requests still wait after the successor has caught up", l.requests.Load())
+			}
+		})
+	}
+}

@@ -13,24 +13,20 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv/status"
 )
 
-// Server is the patched etcd server. Only MoveLeader and Alarms block.
+// Server is the patched etcd server. Only Alarms blocks.
 type Server interface {
 	MemberID() types.ID
 	Leader() types.ID
 	CommittedIndex() uint64
 	AppliedIndex() uint64
-	MoveLeader(ctx context.Context, from, to uint64) error
 	Alarms() []*pb.AlarmMember
 	// DVDatabaseLocked reports whether the database is being defragmented or replaced.
 	DVDatabaseLocked() bool
@@ -39,7 +35,7 @@ type Server interface {
 // Transport is the part of the peer transport that a Supervisor uses.
 type Transport interface {
 	UpdateHealth()
-	BeginTransfer(progress func(fabric.MemberID) (match uint64, ok bool)) (fabric.MemberID, status.Cause, bool)
+	BeginTransfer(*raft.Status) (transport.Transfer, bool)
 }
 
 // Config holds the settings of a Supervisor.
@@ -49,13 +45,11 @@ type Config struct {
 	Transport Transport
 	// RaftStatus returns the status of the member's raft node.
 	RaftStatus func() raft.Status
-	// RaftStep passes a message to that node.
-	RaftStep func(context.Context, *raftpb.Message) error
 	// Damaged reports, without blocking, whether a record has failed its check or the member is unfit, and Unfit
 	// whether it serves no data. Both may be nil.
 	Damaged func() bool
 	Unfit   func() bool
-	// ElectionTimeout is raft's, which also limits a transfer of leadership.
+	// ElectionTimeout is raft's.
 	ElectionTimeout time.Duration
 	// Drain refuses clients while the member drains. It is nil unless draining is on.
 	Drain *redirect.Drain

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 	"net/http/httptest"
@@ -21,9 +20,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
-	"go.etcd.io/raft/v3/tracker"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/etcd/redirect"
@@ -34,6 +31,7 @@ import (
 const (
 	commitIndex  = 5000
 	transferTime = 10 * time.Millisecond
+	patience     = 250 * time.Millisecond
 )
 
 // A fakeMember is the server and the transport of member 1, which leads members 2 and 3. It begins at
@@ -43,21 +41,17 @@ type fakeMember struct {
 	status        raft.Status
 	mayDrain      bool
 	successorDead bool
-	redirectedTo  uint64 // the successor of a transfer that replaces the member's own
+	noSuccessor   bool
 
 	mu        sync.Mutex
 	leader    types.ID
-	transfers []uint64 // A transfer to 1 ends an earlier one.
+	transfers int
 }
 
 func startFakeMember(t *testing.T, refuse bool, change func(*fakeMember)) *fakeMember {
 	f := &fakeMember{leader: 1, mayDrain: true}
 	f.status.HardState = &raftpb.HardState{Term: new(uint64(7)), Commit: new(uint64(commitIndex))}
 	f.status.Config.Voters[0] = quorum.MajorityConfig{1: {}, 2: {}, 3: {}}
-	f.status.Progress = map[uint64]tracker.Progress{
-		2: {State: tracker.StateReplicate, Match: commitIndex},
-		3: {State: tracker.StateReplicate, Match: commitIndex},
-	}
 	change(f)
 
 	var drain *redirect.Drain
@@ -69,7 +63,6 @@ func startFakeMember(t *testing.T, refuse bool, change func(*fakeMember)) *fakeM
 		Server:          f,
 		Transport:       f,
 		RaftStatus:      f.raftStatus,
-		RaftStep:        f.step,
 		ElectionTimeout: time.Second,
 		Drain:           drain,
 	})
@@ -94,32 +87,6 @@ func (f *fakeMember) Leader() types.ID {
 	return f.leader
 }
 
-func (f *fakeMember) MoveLeader(ctx context.Context, _, to uint64) error {
-	if f.successorDead {
-		f.mu.Lock()
-		f.status.LeadTransferee = cmp.Or(f.redirectedTo, to)
-		f.mu.Unlock()
-
-		<-ctx.Done()
-		return ctx.Err()
-	}
-	time.Sleep(transferTime)
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.leader = types.ID(to)
-	return nil
-}
-
-func (f *fakeMember) step(_ context.Context, m *raftpb.Message) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if m.GetType() == raftpb.MsgTransferLeader && m.GetTerm() == f.status.GetTerm() {
-		f.transfers = append(f.transfers, m.GetFrom())
-	}
-	return nil
-}
-
 func (f *fakeMember) Alarms() []*pb.AlarmMember {
 	return []*pb.AlarmMember{{MemberID: 1, Alarm: pb.AlarmType_NOSPACE}, {MemberID: 2, Alarm: pb.AlarmType_NOSPACE}}
 }
@@ -138,17 +105,22 @@ func (f *fakeMember) UpdateHealth() {
 	synctest.Wait()
 }
 
-func (f *fakeMember) BeginTransfer(progress func(fabric.MemberID) (uint64, bool)) (fabric.MemberID, status.Cause, bool) {
+func (f *fakeMember) BeginTransfer(*raft.Status) (transport.Transfer, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-
-	for _, id := range []fabric.MemberID{2, 3} {
-		if _, ok := progress(id); ok && len(f.transfers) == 0 {
-			f.transfers = append(f.transfers, uint64(id))
-			return id, status.Defragmenting, true
-		}
+	if f.noSuccessor || f.transfers > 0 {
+		return transport.Transfer{}, false
 	}
-	return 0, "", false
+
+	f.transfers++
+	if !f.successorDead {
+		time.AfterFunc(transferTime-time.Millisecond, func() {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.status.Lead = 2
+		})
+	}
+	return transport.Transfer{To: 2, Cause: status.Defragmenting, Patience: patience}, true
 }
 
 func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
@@ -156,40 +128,27 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 		drainOff      bool
 		timeout       time.Duration
 		change        func(*fakeMember)
-		wantTransfers []uint64
+		wantTransfers int
 		wantWait      time.Duration
 	}{
-		"leader":                          {change: func(*fakeMember) {}, wantTransfers: []uint64{2}, wantWait: transferTime},
-		"draining is off":                 {drainOff: true, change: func(*fakeMember) {}},
-		"follower":                        {change: func(f *fakeMember) { f.leader = 2 }},
-		"another transfer is in progress": {change: func(f *fakeMember) { f.status.LeadTransferee = 3 }},
-		"all peers are behind": {change: func(f *fakeMember) {
-			f.status.Progress[2] = tracker.Progress{State: tracker.StateSnapshot, Match: commitIndex}
-			const match = commitIndex - health.MaxSuccessorLag - 1
-			f.status.Progress[3] = tracker.Progress{State: tracker.StateReplicate, Match: match}
-		}},
+		"leader":          {change: func(*fakeMember) {}, wantTransfers: 1, wantWait: transferTime},
+		"draining is off": {drainOff: true, change: func(*fakeMember) {}},
+		"follower":        {change: func(f *fakeMember) { f.leader = 2 }},
+		"no successor":    {change: func(f *fakeMember) { f.noSuccessor = true }},
 		"the transfer fails": {
 			change:        func(f *fakeMember) { f.successorDead = true },
-			wantTransfers: []uint64{2, 1},
-			wantWait:      time.Second / patienceShare,
+			wantTransfers: 1,
+			wantWait:      patience,
 		},
 		"the transfer fails and the client is impatient": {
 			timeout:       600 * time.Millisecond,
 			change:        func(f *fakeMember) { f.successorDead = true },
-			wantTransfers: []uint64{2, 1},
+			wantTransfers: 1,
 			wantWait:      200 * time.Millisecond,
-		},
-		"a shutdown replaces the transfer": {
-			change: func(f *fakeMember) {
-				f.successorDead = true
-				f.redirectedTo = 3
-			},
-			wantTransfers: []uint64{2},
-			wantWait:      time.Second / patienceShare,
 		},
 		"no majority is healthy": {
 			change:        func(f *fakeMember) { f.mayDrain = false },
-			wantTransfers: []uint64{2},
+			wantTransfers: 1,
 			wantWait:      preparationTimeouts * time.Second,
 		},
 		"the cluster is too small to drain": {change: func(f *fakeMember) {
@@ -215,8 +174,8 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 			time.Sleep(time.Minute)
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			if waited != tc.wantWait || !slices.Equal(f.transfers, tc.wantTransfers) {
-				t.Errorf("%s: waited for %v, and the successors were %v", name, waited, f.transfers)
+			if waited != tc.wantWait || f.transfers != tc.wantTransfers {
+				t.Errorf("%s: waited for %v, and began %d transfers", name, waited, f.transfers)
 			}
 		})
 	}

@@ -3,7 +3,7 @@
 //
 // Only etcd's leader knows of renewals, so a new leader restarts every TTL. Frequent changes of leader
 // would therefore keep abandoned leases alive forever. But after a short pause or cut, and after a transfer
-// away from an impaired member, the previous leader is alive and can be asked:
+// for health or placement, the previous leader is alive and can be asked:
 //
 //  1. The successor checks, as soon as it campaigns, whether its predecessor responds before raft's own
 //     timer could have fired (contact.go).

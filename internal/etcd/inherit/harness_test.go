@@ -182,6 +182,11 @@ func (n leadingNode) Status() (s raft.Status) {
 // transfer asks m's raft for a transfer, which successor obeys.
 func (m *testMember) transfer(ctx context.Context, successor *testMember) {
 	m.WatchTransfers(leadingNode{term: m.last.Term}).TransferLeadership(ctx, uint64(m.id), uint64(successor.id))
+	m.handOver(successor)
+}
+
+// handOver is a transfer that the transport has decided on.
+func (m *testMember) handOver(successor *testMember) {
 	m.send(raftpb.MsgTimeoutNow, successor, m.last.Term)
 	successor.campaignAgainst(m)
 }

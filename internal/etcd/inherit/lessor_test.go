@@ -32,7 +32,7 @@ func TestLeaseGainsOnlyTheLengthOfEachShortPause(t *testing.T) {
 
 func TestOwnTransferKeepsTheRemainingTime(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
-		c.m1.transfer(OwnTransfer(c.Context()), c.m2)
+		c.m1.handOver(c.m2)
 		c.m2.lead(c.m1.last)
 		c.m1.stepDown()
 		c.expectExpiry(c.m2, c.original.Add(margin))
@@ -43,7 +43,7 @@ func TestOwnTransferKeepsTheRemainingTime(t *testing.T) {
 func TestLeaseGainsTheTimeUntilThePreviousLeaderFollows(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
 		const slowSync = 800 * time.Millisecond
-		c.m1.transfer(OwnTransfer(c.Context()), c.m2)
+		c.m1.handOver(c.m2)
 		c.m2.lead(c.m1.last)
 		c.m1.leaderless.Store(true)
 		c.m1.stepDown()

@@ -68,15 +68,8 @@ func (o *occurrence) within(term uint64, d time.Duration) bool {
 	return o.term == term && time.Since(o.at) < d
 }
 
-type ownTransferKey struct{}
-
-// OwnTransfer returns a context for a transfer of leadership that stock etcd would not make.
-func OwnTransfer(ctx context.Context) context.Context {
-	return context.WithValue(ctx, ownTransferKey{}, true)
-}
-
 // WatchTransfers returns a node that the server must use in place of n. A transfer of leadership through it
-// restarts the TTLs, unless its context comes from [OwnTransfer].
+// restarts the TTLs, as in stock etcd. The transport's own transfers reach raft as messages instead.
 func (l *Lessor) WatchTransfers(n raft.Node) raft.Node {
 	return watchedNode{Node: n, transfers: &l.transfers}
 }
@@ -87,10 +80,7 @@ type watchedNode struct {
 }
 
 func (n watchedNode) TransferLeadership(ctx context.Context, lead, successor uint64) {
-	if ctx.Value(ownTransferKey{}) == nil {
-		status := n.Status()
-		n.transfers.requested.set(status.GetTerm())
-	}
+	n.transfers.requested.set(n.Status().GetTerm())
 	n.Node.TransferLeadership(ctx, lead, successor)
 }
 

@@ -22,7 +22,8 @@ const (
 	// the client.
 	maxReadAttempts = 8
 	// maxVacancy bounds how long requests wait for a new leader, measured from the loss of the old
-	// one. It is long enough for one of raftdv's fast elections between distant members.
+	// one. It is long enough for one of raftdv's fast elections between distant members. During a transfer
+	// of leadership they wait for its successor, however distant that is.
 	maxVacancy = 250 * time.Millisecond
 	// maxCleanupRetry bounds the retries of a request that the server makes for a client. It covers a
 	// transfer of leadership. Much later, the client may have taken the same lock again at another member,
@@ -34,6 +35,7 @@ const (
 type Transport interface {
 	Propose(context.Context, transport.Proposal) error
 	RetriesEnabled() bool
+	TransferTimeLeft() time.Duration
 }
 
 // Server is the part of etcd's server that knows the leader.
@@ -119,7 +121,7 @@ func (v *Vacancy) Leader(s Server, tr Transport) types.ID {
 	if s.Leader() == types.ID(raft.None) && since != nil && tr.RetriesEnabled() {
 		select {
 		case <-changed:
-		case <-time.After(maxVacancy - time.Since(*since)):
+		case <-time.After(max(maxVacancy-time.Since(*since), tr.TransferTimeLeft())):
 		}
 	}
 	return s.Leader()

@@ -25,9 +25,13 @@ type fakeRetrier struct {
 	on    bool
 	bound int
 	last  transport.Proposal
+
+	transferTimeLeft time.Duration
 }
 
 func (f *fakeRetrier) RetriesEnabled() bool { return f.on }
+
+func (f *fakeRetrier) TransferTimeLeft() time.Duration { return f.transferTimeLeft }
 
 func (f *fakeRetrier) Propose(_ context.Context, p transport.Proposal) error {
 	f.last = p
@@ -168,6 +172,9 @@ func TestRequestWaitsForNewLeaderOnlyShortlyAfterLeaderLoss(t *testing.T) {
 		expect("when no election succeeds", 0, maxVacancy)
 		v.Note(0, 0)
 		expect("in a long vacancy", 0, 0)
+		tr.transferTimeLeft = 3 * maxVacancy
+		expect("during a transfer to a distant member", 0, 3*maxVacancy)
+		tr.transferTimeLeft = 0
 		v.Note(1, 0)
 		time.AfterFunc(maxVacancy/2, func() { close(s.elected) })
 		expect("during an election", 2, maxVacancy/2)

@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/internal/core/placement"
 )
 
 // handOverPoll is the interval at which a leader that shuts down checks on its successor.
@@ -18,8 +20,7 @@ const handOverPoll = 20 * time.Millisecond
 // A PeerMonitor is the part of the transport that knows which peers could lead.
 type PeerMonitor interface {
 	RespondingSince(types.ID) time.Time
-	PeerHealth(types.ID) (suspected, applyStalled bool)
-	PeerElectionTimeout(types.ID) time.Duration
+	PeerRank(types.ID) placement.Rank
 }
 
 // A HandOver transfers the leadership of a member that shuts down.
@@ -85,37 +86,26 @@ func (h HandOver) transfer(ctx context.Context, successor types.ID) error {
 	}
 }
 
-// successors returns the other voters in order of preference. Those that are healthy and have caught up
-// come first, ordered by their election timeouts. As in etcd, the oldest connection breaks ties.
+// successors returns the other voters in the order of their ranks. As in etcd, the oldest connection breaks ties.
 func (h HandOver) successors() []types.ID {
-	// The times are read once, because a connection may come or go during the sort.
+	voters := slices.DeleteFunc(slices.Clone(h.Voters), func(id types.ID) bool { return id == h.Self })
+
+	// The facts are read once, because they may change during the sort.
+	ranks := make(map[types.ID]placement.Rank)
 	since := make(map[types.ID]time.Time)
-	timeout := make(map[types.ID]time.Duration)
-	for _, id := range h.Voters {
-		since[id] = h.Transport.RespondingSince(id)
-		timeout[id] = h.Transport.PeerElectionTimeout(id)
-	}
-	voters := slices.Clone(h.Voters)
-	slices.SortStableFunc(voters, func(a, b types.ID) int { return since[a].Compare(since[b]) })
-
-	var healthy, lagging, stalled, suspected []types.ID
 	for _, id := range voters {
-		isSuspected, isStalled := h.Transport.PeerHealth(id)
-		switch {
-		case id == h.Self:
-		case isSuspected:
-			suspected = append(suspected, id)
-		case isStalled:
-			stalled = append(stalled, id)
-		case !h.CaughtUp(id):
-			lagging = append(lagging, id)
-		default:
-			healthy = append(healthy, id)
+		rank := h.Transport.PeerRank(id)
+		if !h.CaughtUp(id) {
+			rank.Condition = max(rank.Condition, placement.Lagging)
 		}
+		ranks[id] = rank
+		since[id] = h.Transport.RespondingSince(id)
 	}
 
-	slices.SortStableFunc(healthy, func(a, b types.ID) int { return cmp.Compare(timeout[a], timeout[b]) })
-	return slices.Concat(healthy, lagging, stalled, suspected)
+	slices.SortStableFunc(voters, func(a, b types.ID) int {
+		return cmp.Or(ranks[a].Compare(ranks[b]), since[a].Compare(since[b]))
+	})
+	return voters
 }
 
 // canWin reports whether the successor and a majority of the voters are connected.

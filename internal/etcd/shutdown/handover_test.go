@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/internal/core/placement"
 	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
@@ -25,15 +26,19 @@ type stoppingCluster struct {
 	tried  []types.ID
 }
 
-func (c *stoppingCluster) PeerHealth(id types.ID) (suspected, applyStalled bool) {
-	return id == c.suspected, id == c.stalled
-}
-
-func (c *stoppingCluster) PeerElectionTimeout(id types.ID) time.Duration {
+func (c *stoppingCluster) PeerRank(id types.ID) placement.Rank {
+	rank := placement.Rank{ElectionTimeout: time.Second}
 	if slices.Contains(c.distant, id) {
-		return 5 * time.Second
+		rank.ElectionTimeout = 5 * time.Second
 	}
-	return time.Second
+
+	switch id {
+	case c.suspected:
+		rank.Condition = placement.Suspected
+	case c.stalled:
+		rank.Condition = placement.Stalled
+	}
+	return rank
 }
 
 func (c *stoppingCluster) RespondingSince(id types.ID) time.Time {

@@ -41,6 +41,8 @@ type Sample struct {
 	Retransmitted uint64 // how many of them were retransmissions
 	// RTT is the round-trip time of the link, or zero if unknown.
 	RTT time.Duration
+	// ControlRTT is that of the control stream, which is measured even if the link carries nothing.
+	ControlRTT time.Duration
 	// Outage is true if the interval overlaps an [Outage]. Its retransmissions then start no trial.
 	Outage bool
 }
