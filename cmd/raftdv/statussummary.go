@@ -45,7 +45,12 @@ func writeSummary(w io.Writer, a *survey.Assessment, now time.Time) error {
 		if err := writeHealthTable(w, a); err != nil {
 			return err
 		}
-		fmt.Fprintf(w, "\nFeatures: %s\n", a.FeatureLine())
+
+		fmt.Fprintln(w)
+		if a.LeaderReason != "" {
+			fmt.Fprintf(w, "Leader: %s\n", a.LeaderReason)
+		}
+		fmt.Fprintf(w, "Features: %s\n", a.FeatureLine())
 	}
 
 	writeParagraph(w, problemsText(a, now))

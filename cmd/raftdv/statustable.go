@@ -55,6 +55,7 @@ func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) 
 	}
 	lines := slices.Concat(
 		electionText(s, now),
+		placementText(s, names),
 		orderText(s.Order, now),
 		relayText(s.Relays),
 		followerText(s),
@@ -184,6 +185,14 @@ func electionText(s *status.Member, now time.Time) (lines []string) {
 		lines = append(lines, "this member would not endorse a candidate now: "+why)
 	}
 	return lines
+}
+
+// placementText returns a line that says why the leader leads, if the member knows.
+func placementText(s *status.Member, names *survey.Assessment) []string {
+	if reason := names.ExplainPlacement(s.Placement); reason != "" {
+		return []string{"placement: " + reason}
+	}
+	return nil
 }
 
 func lastElectionText(e *status.Elections, now time.Time) string {

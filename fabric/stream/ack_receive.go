@@ -109,7 +109,7 @@ func (c *sendConn) onEcho(body []byte) error {
 	c.lastEcho = sent
 	wall := time.Now()
 	rtt := time.Duration(max(c.p.now()-sent, 0))
-	c.q.stats.RTT.Add(rtt)
+	c.q.stats.RTT.Add(max(rtt, 1)) // A coarse or virtual clock can measure 0, which would mean no sample.
 	c.onProbeEchoed(rtt)
 
 	// The peer read its clock after the keep-alive was sent, so a delay can only reduce the lead.

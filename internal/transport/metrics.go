@@ -22,6 +22,7 @@ func (t *Transport) startMetrics() error {
 		Links:       netstatus.LinkSource(t.ports.list),
 		Health:      t.healthMetrics,
 		Elections:   t.electionMetrics,
+		Placement:   t.placementMetrics,
 		Order:       t.orderMetrics,
 		Disks:       t.rollbacks.stats,
 		DataCheck:   t.dataCheck.describe,
@@ -57,6 +58,11 @@ func (t *Transport) electionMetrics() (f metrics.Elections, ok bool) {
 func (t *Transport) healthMetrics() (h *status.Health) {
 	t.driver.inspect(func(*engine.Engine) { h = t.health.describe() })
 	return h
+}
+
+func (t *Transport) placementMetrics() (p *status.Placement) {
+	t.driver.inspect(func(*engine.Engine) { p = t.placement.describe() })
+	return p
 }
 
 func (t *Transport) orderMetrics() metrics.Order {

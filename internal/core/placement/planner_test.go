@@ -250,16 +250,16 @@ func TestFavoriteThatKeepsCrashingStopsGettingTheLeadership(t *testing.T) {
 func TestTransfersStayWithinTheBoundWhateverAMemberClaims(t *testing.T) {
 	for seed := range uint64(6) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		liar := &member{lie: func(r *Report) {
+		byzantine := &member{lie: func(r *Report) {
 			r.Priority = MaxPriority
 			r.Transfers = rng.IntN(2) * int(seed%2)
 			r.LastTransfer = time.Duration(rng.IntN(10)) * time.Second
 		}}
-		c := newCluster(t, &member{}, &member{}, &member{}, &member{}, liar)
+		c := newCluster(t, &member{}, &member{}, &member{}, &member{}, byzantine)
 
-		// The liar steps down at once, and any other member may be elected.
+		// That member steps down at once, and any other member may be elected.
 		for c.now < 2*time.Hour {
-			if c.run(minInterval); c.leader == liar {
+			if c.run(minInterval); c.leader == byzantine {
 				c.elect(c.members[rng.IntN(4)])
 			}
 		}

@@ -28,12 +28,13 @@ type View struct {
 	Leader  string `json:"leader"`
 	Term    uint64 `json:"term"` // zero if no member responds
 	// These fields are those of a [survey.Assessment]. Verdict is empty until the first round has ended.
-	Verdict   survey.Verdict   `json:"verdict"`
-	Voters    int              `json:"voters"`
-	Working   int              `json:"working"`
-	Tolerance string           `json:"tolerance"`
-	Problems  []survey.Problem `json:"problems"`
-	Features  string           `json:"features"`
+	Verdict      survey.Verdict   `json:"verdict"`
+	Voters       int              `json:"voters"`
+	Working      int              `json:"working"`
+	Tolerance    string           `json:"tolerance"`
+	Problems     []survey.Problem `json:"problems"`
+	Features     string           `json:"features"`
+	LeaderReason string           `json:"leaderReason"`
 	// Failures lists the errors of configured endpoints that do not belong to any known member.
 	Failures  []string     `json:"failures"`
 	Members   []memberView `json:"members"`
@@ -145,19 +146,20 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 	a := m.current
 	from := now.Add(-window)
 	v := &View{
-		Now:       now.UnixMilli(),
-		Began:     m.began.UnixMilli(),
-		Cluster:   m.cluster,
-		Leader:    optionalID(a.Leader),
-		Term:      a.Term,
-		Verdict:   a.Verdict,
-		Voters:    a.Voters,
-		Working:   a.Working,
-		Tolerance: a.Tolerance(),
-		Features:  a.FeatureLine(),
-		Failures:  m.failures(),
-		Notes:     m.allNotes(),
-		Points:    points(m.samples, from, window/maxPoints),
+		Now:          now.UnixMilli(),
+		Began:        m.began.UnixMilli(),
+		Cluster:      m.cluster,
+		Leader:       optionalID(a.Leader),
+		Term:         a.Term,
+		Verdict:      a.Verdict,
+		Voters:       a.Voters,
+		Working:      a.Working,
+		Tolerance:    a.Tolerance(),
+		Features:     a.FeatureLine(),
+		LeaderReason: a.LeaderReason,
+		Failures:     m.failures(),
+		Notes:        m.allNotes(),
+		Points:       points(m.samples, from, window/maxPoints),
 
 		// The page's scripts expect arrays, and a nil slice is encoded as null.
 		Problems:  append([]survey.Problem{}, a.Problems...),

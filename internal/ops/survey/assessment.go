@@ -51,6 +51,8 @@ type Assessment struct {
 	// Leader is zero if there is none.
 	Leader fabric.MemberID `json:"leader,omitempty"`
 	Term   uint64          `json:"term"`
+	// LeaderReason says why the leader leads, or that it is about to move. It is empty if no member says.
+	LeaderReason string `json:"leader_reason,omitempty"`
 	// Members is sorted by name.
 	Members []*Member `json:"members"`
 	// Alarms lists the kinds of etcd's alarms that are active.
@@ -82,6 +84,7 @@ func Assess(e Evidence) *Assessment {
 	a.judgeMembers()
 	a.findProblems()
 	a.Features = a.features()
+	a.LeaderReason = a.leaderReason()
 
 	a.Verdict = Healthy
 	if len(a.Problems) > 0 {

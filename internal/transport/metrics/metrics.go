@@ -29,6 +29,7 @@ type Config struct {
 	// The remaining sources must not be nil. The metrics of a source are omitted if it returns nil or false.
 	Health    func() *status.Health
 	Elections func() (Elections, bool)
+	Placement func() *status.Placement
 	Order     func() Order
 	Disks     func() []Disk
 	DataCheck func() (_ *status.DataCheck, members []fabric.MemberID)
@@ -60,7 +61,8 @@ type Transport struct {
 func New(cfg Config) (*Transport, error) {
 	local := cfg.Local.String()
 	catalogs := []catalog{
-		peerFamilies, healthFamilies, electionFamilies, orderFamilies, diskFamilies, dataCheckFamilies, auditFamilies,
+		peerFamilies, healthFamilies, electionFamilies, placementFamilies,
+		orderFamilies, diskFamilies, dataCheckFamilies, auditFamilies,
 	}
 	m := &Transport{
 		cfg:        cfg,
@@ -140,6 +142,7 @@ func (m *Transport) Collect(ch chan<- prometheus.Metric) {
 	e := emitter{ch: ch, descs: m.descs}
 	m.collectHealth(e)
 	m.collectElections(e)
+	m.collectPlacement(e)
 	m.collectOrder(e)
 	m.collectDisks(e)
 	m.collectDataCheck(e)

@@ -628,6 +628,9 @@ func newWithSources(cfg Config) (*Transport, error) {
 	if cfg.Elections == nil {
 		cfg.Elections = func() (Elections, bool) { return Elections{}, false }
 	}
+	if cfg.Placement == nil {
+		cfg.Placement = func() *status.Placement { return nil }
+	}
 	if cfg.Order == nil {
 		cfg.Order = func() Order { return Order{} }
 	}

@@ -49,7 +49,8 @@ export function summary(view) {
       advice(cause),
       html("ul", null, others.slice(0, maxProblems).map(text => html("li", null, text)),
         hidden > 0 && html("li", null, `and ${hidden} more`),
-        level == "good" && !others.length && html("li", null, calm))),
+        level == "good" && !others.length && html("li", null, calm),
+        view.leaderReason && html("li.placement", null, `${view.leaderReason}.`))),
     view.members.length > 0 && html("div.figures", null, tiles(view),
       view.features && html("p.features.quiet", null, html("b", null, "Features: "), view.features)),
   ]

@@ -1,0 +1,98 @@
+package survey
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// leaderReason returns what the leader, or else a member that follows it, says about its placement.
+func (a *Assessment) leaderReason() string {
+	for _, m := range slices.Concat([]*Member{a.Member(a.Leader)}, a.Members) {
+		if m == nil || m.State == nil || m.State.Placement == nil || m.State.Placement.Leader != a.Leader {
+			continue
+		}
+		return a.ExplainPlacement(m.State.Placement)
+	}
+	return ""
+}
+
+// ExplainPlacement returns a clause that says why the leader leads, or that it is about to move. It returns ""
+// if p does not say.
+func (a *Assessment) ExplainPlacement(p *status.Placement) string {
+	if p == nil || p.Leader == 0 {
+		return ""
+	}
+
+	leader := a.Name(p.Leader)
+	switch p.Reason {
+	case status.LeaderWasChosen:
+		return leader + " leads because the operator has chosen it"
+	case status.LeaderIsBest:
+		return leader + " leads because " + a.whyBest(p)
+	case status.LeaderIsMoving:
+		return leader + " is about to hand over to " + a.Name(p.Successor) + whyMoving(p)
+	case status.LeaderIsNotPlaced:
+		if p.Abstainer == 0 {
+			return leader + " stays where it was elected, because fast elections are off"
+		}
+		return fmt.Sprintf("%s stays where it was elected, because %s takes no part in placing the leader",
+			leader, a.Name(p.Abstainer))
+	}
+	return ""
+}
+
+func (a *Assessment) whyBest(p *status.Placement) string {
+	own := figuresOf(p, p.Leader)
+	highest := own
+	outranksAny := false
+	for _, f := range p.Voters {
+		if f.Priority > highest.Priority {
+			highest = f
+		}
+		outranksAny = outranksAny || f.Priority < own.Priority
+	}
+
+	switch {
+	case highest.Priority > own.Priority:
+		return a.Name(highest.Member) + ", which has a higher priority, is not fit to take over"
+	case outranksAny:
+		return fmt.Sprintf("it has the highest priority (%d)", own.Priority)
+	}
+	return fmt.Sprintf("no healthy voter is clearly nearer to a majority (%s)", distanceText(own))
+}
+
+func whyMoving(p *status.Placement) string {
+	own := figuresOf(p, p.Leader)
+	next := figuresOf(p, p.Successor)
+
+	text := fmt.Sprintf(", which is nearer to a majority (%s instead of %s)", distanceText(next), distanceText(own))
+	if next.Priority != own.Priority {
+		text = fmt.Sprintf(", which has a higher priority (%d instead of %d)", next.Priority, own.Priority)
+	}
+	if p.Probation > 0 {
+		text += fmt.Sprintf("; after recent transfers, it must first stay fit for %.0f s", p.Probation/1000)
+	}
+	return text
+}
+
+func figuresOf(p *status.Placement, id fabric.MemberID) status.LeaderFigures {
+	for _, f := range p.Voters {
+		if f.Member == id {
+			return f
+		}
+	}
+	return status.LeaderFigures{Member: id}
+}
+
+func distanceText(f status.LeaderFigures) string {
+	switch {
+	case f.Distance == nil:
+		return "not measured yet"
+	case *f.Distance < 1:
+		return "under 1 ms"
+	}
+	return fmt.Sprintf("%.0f ms", *f.Distance)
+}

@@ -1,0 +1,57 @@
+package survey
+
+import (
+	"testing"
+
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+func TestPlacementIsExplained(t *testing.T) {
+	voters := func(priorities ...int) (figures []status.LeaderFigures) {
+		for i, priority := range priorities {
+			distance := []float64{60, 0}[i]
+			figures = append(figures, status.LeaderFigures{Member: idOf(i + 1), Priority: priority, Distance: &distance})
+		}
+		return figures
+	}
+	a := new(Assessment)
+	for i, name := range []string{"m1", "m2"} {
+		a.Members = append(a.Members, &Member{MemberHealth: status.MemberHealth{Member: idOf(i + 1), Name: name}})
+	}
+	a.Leader = idOf(1)
+
+	for want, p := range map[string]status.Placement{
+		"": {},
+		"m1 leads because the operator has chosen it":                   {Reason: status.LeaderWasChosen},
+		"m1 leads because it has the highest priority (0)":              {Reason: status.LeaderIsBest, Voters: voters(0, -1)},
+		"m1 stays where it was elected, because fast elections are off": {Reason: status.LeaderIsNotPlaced},
+		"m1 stays where it was elected, because m2 takes no part in placing the leader": {
+			Reason: status.LeaderIsNotPlaced, Abstainer: idOf(2),
+		},
+		"m1 leads because no healthy voter is clearly nearer to a majority (60 ms)": {
+			Reason: status.LeaderIsBest, Voters: voters(0, 0),
+		},
+		"m1 leads because m2, which has a higher priority, is not fit to take over": {
+			Reason: status.LeaderIsBest, Voters: voters(0, 1),
+		},
+		"m1 is about to hand over to m2, which is nearer to a majority (under 1 ms instead of 60 ms)": {
+			Reason: status.LeaderIsMoving, Successor: idOf(2), Voters: voters(0, 0),
+		},
+		"m1 is about to hand over to m2, which has a higher priority (5 instead of 0); " +
+			"after recent transfers, it must first stay fit for 30 s": {
+			Reason: status.LeaderIsMoving, Successor: idOf(2), Voters: voters(0, 5), Probation: 30_000,
+		},
+	} {
+		// Only a follower has answered.
+		p.Leader = a.Leader
+		a.Members[1].State = &status.Member{Placement: &p}
+		if got := a.leaderReason(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+
+		p.Leader = idOf(2)
+		if got := a.leaderReason(); got != "" {
+			t.Errorf("the reason of another leader is shown: %q", got)
+		}
+	}
+}
