@@ -24,11 +24,11 @@ func (t *Transport) BeginTransferRequest(ctx context.Context, successor uint64, 
 		e.Transfers.BeginRequest(now, fabric.MemberID(successor), byOperator)
 	})
 
-	// A transfer that was decided on earlier must reach raft first.
+	// A transfer that was decided on earlier must reach raft first. The wait is bounded, because a message before it
+	// may wait for the program.
 	if drained := t.stepper.released.whenDrained(); drained != nil {
-		ctx, cancel := context.WithCancel(ctx)
+		ctx, cancel := context.WithTimeout(ctx, t.cfg.ElectionTimeout)
 		defer cancel()
-		defer context.AfterFunc(t.ctx, cancel)()
 		chans.Await(ctx, drained)
 	}
 

@@ -107,9 +107,9 @@ func TestNomineeHasTheBestRankUnlessItIsDistant(t *testing.T) {
 		"distant favorite": {reports{1: {Priority: 9, Distance: 60 * ms}, 2: {}, 3: {}}, 3},
 		"all are distant":  {reports{1: {Distance: 50 * ms}, 2: {}, 3: {Priority: 1, Distance: 60 * ms}}, 3},
 
-		// A member of an earlier release goes by the IDs, so all do.
+		// A member of an earlier release goes by the IDs, so all that endorse with it do.
 		"a follower takes no part": {reports{2: {}, 3: {Priority: 1}}, 1},
-		"the leader took no part":  {reports{1: {}, 3: {Priority: 1}}, 1},
+		"the leader took no part":  {reports{1: {}, 3: {Priority: 1}}, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(10) {

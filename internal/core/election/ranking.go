@@ -18,7 +18,7 @@ func (a *Arbiter) SetReport(r placement.Report) {
 
 // Rank returns the rank of a member. In mode Off, only the election timeouts differ.
 func (a *Arbiter) Rank(id fabric.MemberID) placement.Rank {
-	rank := a.roster.rank(id)
+	rank := a.detector.rank(id)
 	if a.mode == Off {
 		return placement.Rank{ElectionTimeout: rank.ElectionTimeout}
 	}
@@ -31,10 +31,18 @@ func (a *Arbiter) Rank(id fabric.MemberID) placement.Rank {
 
 // SuccessorDue returns the time by which the transfer of leadership that a leader has announced must have
 // succeeded. It is in the past if there is none.
-func (a *Arbiter) SuccessorDue() time.Duration { return a.leader.successorUntil }
+func (a *Arbiter) SuccessorDue() time.Duration {
+	if a.leader.lastLeader == a.leader.successor {
+		return 0
+	}
+	return a.leader.successorUntil
+}
 
-// Unranked returns a voter that takes no part in placement, or 0 if all do.
-func (a *Arbiter) Unranked() fabric.MemberID { return a.roster.unranked() }
+// IsVoter reports whether a member is a voter.
+func (a *Arbiter) IsVoter(id fabric.MemberID) bool { return a.roster.isVoter(id) }
+
+// Unranked returns a live voter that takes no part in placement, or 0 if all do.
+func (a *Arbiter) Unranked() fabric.MemberID { return a.roster.unranked(0) }
 
 // Describe fills in what the arbiter knows of v. It reuses v.Peers.
 func (a *Arbiter) Describe(v *placement.View) {
@@ -48,7 +56,7 @@ func (a *Arbiter) Describe(v *placement.View) {
 		Busy:      len(members.Outgoing) > 0 || a.leader.transfer != 0,
 	}
 
-	allTakePart := a.mode == On && a.roster.unranked() == 0
+	allTakePart := a.mode == On && a.Unranked() == 0
 	for _, p := range a.roster.peers {
 		isVoter := a.roster.isVoter(p.id)
 		if isVoter && !p.suspected() && !a.roster.participates(p) {
@@ -56,7 +64,7 @@ func (a *Arbiter) Describe(v *placement.View) {
 		}
 
 		connected := a.roster.participates(p) && a.roster.isConnected(p.id)
-		trusted := !a.guard.isDisruptive(p) && a.budget.charges(p) == 0 && !p.row.is(flagApplyStalled)
+		trusted := !a.guard.isDisruptive(p) && a.budget.charges(p) < allowance && !p.row.is(flagApplyStalled)
 		seen := placement.Peer{
 			ID:         p.id,
 			Voter:      isVoter,
@@ -66,8 +74,8 @@ func (a *Arbiter) Describe(v *placement.View) {
 			ReportedAt: p.rowAt,
 			Fit:        connected && trusted,
 		}
-		// An entry of an older term may not be the leader's.
-		if p.row.lower.term == a.raft.term && p.row.is(flagCanEndorse) {
+		// An entry of an older term may not be the leader's. A voter that cannot endorse may have been rolled back.
+		if p.row.lower.term == a.raft.term && (p.row.is(flagCanEndorse) || !isVoter) {
 			seen.Match = p.row.lower.index
 		}
 		v.Peers = append(v.Peers, seen)
@@ -82,15 +90,15 @@ func (a *Arbiter) Describe(v *placement.View) {
 // configured like this one.
 //
 // Members that ordered the nominees differently would split their endorsements. Priorities and distances therefore
-// count only if all voters go by them.
-func (r *roster) rank(id fabric.MemberID) placement.Rank {
-	rank := placement.Rank{ElectionTimeout: r.cfg.ElectionTimeout}
-	report := r.report
-	if id != r.cfg.Self {
+// count only if all that may endorse go by them.
+func (f facts) rank(id fabric.MemberID) placement.Rank {
+	rank := placement.Rank{ElectionTimeout: f.cfg.ElectionTimeout}
+	report := f.roster.report
+	if id != f.cfg.Self {
 		report = placement.Report{Distance: placement.Unknown}
 	}
 
-	if p := r.peer(id); p != nil && p.seen {
+	if p := f.roster.peer(id); p != nil && p.seen {
 		rank.ElectionTimeout = p.row.electionTimeout
 		report = p.row.report
 		if p.row.is(flagApplyStalled) {
@@ -98,21 +106,22 @@ func (r *roster) rank(id fabric.MemberID) placement.Rank {
 		}
 	}
 
-	if r.unranked() == 0 {
+	// Some members may still hear the claimant that they are replacing.
+	if f.roster.unranked(f.leader.claim.member) == 0 {
 		rank.Priority = report.Priority
 		rank.Distance = report.Distance
 	}
 	return rank
 }
 
-// unranked returns a voter whose last row had no report, or 0. It does not matter whether that voter is alive,
-// because the members may disagree about that.
-func (r *roster) unranked() fabric.MemberID {
+// unranked returns a live voter other than except that publishes no report, or 0. A voter that is down does not
+// count, because a member that has restarted since knows nothing of it.
+func (r *roster) unranked(except fabric.MemberID) fabric.MemberID {
 	if !r.reports {
 		return r.cfg.Self
 	}
 	for _, p := range r.peers {
-		if p.rowAt != 0 && !p.row.is(flagReports) && r.isVoter(p.id) {
+		if p.id != except && r.isVoter(p.id) && !p.suspected() && !p.announces(flagReports) {
 			return p.id
 		}
 	}

@@ -84,7 +84,7 @@ func (h *handOver) update() {
 // and a peer that is behind may have just stopped.
 func (h *handOver) isBetterSuccessor(p, o *peer) bool {
 	if p.row.lower == o.row.lower {
-		return h.roster.rank(p.id).Compare(h.roster.rank(o.id)) < 0
+		return h.rank(p.id).Compare(h.rank(o.id)) < 0
 	}
 	return o.row.lower.less(p.row.lower)
 }

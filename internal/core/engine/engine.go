@@ -194,13 +194,14 @@ func (e *Engine) distribute(out election.Output) {
 		e.out.toRaft(m)
 	}
 
-	if m := out.Inject; m != nil {
+	switch m := out.Inject; m.GetType() {
+	case raftpb.MsgTimeoutNow:
 		for _, rejection := range out.Rejections {
 			e.out.Raft = append(e.out.Raft, ToRaft{Message: rejection, Campaign: true})
 		}
-		if campaign := m.GetType() == raftpb.MsgTimeoutNow; campaign || !e.Transfers.isRequested() {
-			e.out.Raft = append(e.out.Raft, ToRaft{Message: m, Campaign: campaign})
-		}
+		e.out.Raft = append(e.out.Raft, ToRaft{Message: m, Campaign: true})
+	case raftpb.MsgTransferLeader:
+		e.Transfers.propose(m)
 	}
 
 	if out.Publish {

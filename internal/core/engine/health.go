@@ -66,9 +66,10 @@ func (h *Health) BeginTransfer(now endpoint.Instant, status *raft.Status) (healt
 		return health.Transfer{}, false
 	}
 
+	compared := h.dataCheck.State().Peers
 	transfer, ok := h.monitor.BeginTransfer(func(id fabric.MemberID) (health.Successor, bool) {
 		s := health.Successor{Rank: h.Rank(id), Match: status.Progress[uint64(id)].Match}
-		excluded := s.Rank.Condition == placement.Suspected || h.peers.isBarred(id) || h.isInDoubt(id)
+		excluded := s.Rank.Condition == placement.Suspected || h.peers.isBarred(id) || isInDoubt(compared, id)
 		return s, !excluded && health.CaughtUp(status, uint64(id))
 	})
 	if ok {
@@ -88,10 +89,8 @@ func (h *Health) Rank(id fabric.MemberID) (rank placement.Rank) {
 	return rank
 }
 
-func (h *Health) isInDoubt(id fabric.MemberID) bool {
-	return slices.ContainsFunc(h.dataCheck.State().Peers, func(p datacheck.Peer) bool {
-		return p.ID == id && p.Doubtful()
-	})
+func isInDoubt(compared []datacheck.Peer, id fabric.MemberID) bool {
+	return slices.ContainsFunc(compared, func(p datacheck.Peer) bool { return p.ID == id && p.Doubtful() })
 }
 
 func (h *Health) hasSymptoms() bool { return h.monitor != nil && h.monitor.Own().Symptoms != 0 }
@@ -104,7 +103,7 @@ func (h *Health) isAsHealthy(id fabric.MemberID) bool {
 
 	account, measured := h.monitor.Account(id)
 	isWorse := account.Impaired != 0 || account.Symptoms&^h.monitor.Own().Symptoms != 0
-	return measured && !account.Stopping && !isWorse && !h.isInDoubt(id)
+	return measured && !account.Stopping && !isWorse
 }
 
 func (h *Health) configured(m *election.Members) {

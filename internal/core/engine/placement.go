@@ -85,13 +85,15 @@ func (p *Placement) advance() {
 	p.arbiter.Describe(v)
 	v.StoredBytes = p.storedBytes
 	v.HasSymptoms = p.health.hasSymptoms()
-	v.Chosen = v.Term == p.transfers.chosenTerm
-	v.Busy = v.Busy || p.transfers.isBusy(v.Term)
 	if v.Term != 0 {
+		v.Chosen = v.Term == p.transfers.chosenTerm
+		v.Busy = v.Busy || p.transfers.isBusy(v.Term)
+
+		compared := p.health.dataCheck.State().Peers
 		for i := range v.Peers {
 			peer := &v.Peers[i]
 			peer.Rank = p.health.Rank(peer.ID)
-			peer.Fit = peer.Fit && p.health.isAsHealthy(peer.ID)
+			peer.Fit = peer.Fit && p.health.isAsHealthy(peer.ID) && !isInDoubt(compared, peer.ID)
 		}
 	}
 

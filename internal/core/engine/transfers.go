@@ -35,8 +35,9 @@ type ownTransfer struct {
 	term      uint64
 	// Writes wait during a transfer, so it is aborted at abortAt, in case the successor hangs.
 	abortAt time.Duration
-	// An unhurried transfer is left to raft once the successor has been told to campaign. After an abort, that
-	// campaign would depose this leader and lose.
+	// ordered is set once the successor has been told to campaign. An unhurried transfer is then left to raft,
+	// because after an abort that campaign would depose this leader and lose.
+	ordered   bool
 	unhurried bool
 }
 
@@ -58,7 +59,12 @@ func (t *Transfers) EndRequest(now endpoint.Instant) {
 
 func (t *Transfers) request(successor fabric.MemberID, byOperator bool) {
 	t.busyUntil = t.now + t.cfg.RaftTimeout
-	t.own = ownTransfer{} // An abort would end the requested transfer.
+
+	// The request may first wait for its successor. A later abort would end the requested transfer.
+	if t.own.term != 0 && !t.own.ordered {
+		t.askRaft(t.cfg.Self)
+	}
+	t.own = ownTransfer{}
 
 	t.choice = 0
 	if byOperator {
@@ -73,12 +79,22 @@ func (t *Transfers) request(successor fabric.MemberID, byOperator bool) {
 func (t *Transfers) isRequested() bool { return t.waiting > 0 || t.now < t.busyUntil }
 
 // isBusy reports whether the engine must begin no transfer in the given term.
-func (t *Transfers) isBusy(term uint64) bool { return t.isRequested() || t.own.term == term }
+func (t *Transfers) isBusy(term uint64) bool {
+	return t.isRequested() || (t.own.term == term && t.now < t.own.abortAt)
+}
 
 func (t *Transfers) start(own ownTransfer) {
 	t.choice = 0
 	t.own = own
 	t.askRaft(own.successor)
+}
+
+// propose passes on the arbiter's request m for a transfer, unless another has been requested.
+func (t *Transfers) propose(m *raftpb.Message) {
+	if !t.isRequested() {
+		t.choice = 0
+		t.out.toRaft(m)
+	}
 }
 
 func (t *Transfers) askRaft(successor fabric.MemberID) {
@@ -94,7 +110,9 @@ func (t *Transfers) askRaft(successor fabric.MemberID) {
 func (t *Transfers) received(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgTransferLeader:
-		t.request(sender(m), true)
+		if t.arbiter == nil || t.arbiter.IsVoter(sender(m)) {
+			t.request(sender(m), true)
+		}
 	case raftpb.MsgTimeoutNow:
 		if string(m.GetContext()) == chosenContext && t.arbiter != nil && t.arbiter.Claimant() == sender(m) {
 			t.chosenTerm = m.GetTerm() + 1
@@ -107,9 +125,7 @@ func (t *Transfers) outgoing(m *raftpb.Message) *raftpb.Message {
 	if m.GetType() != raftpb.MsgTimeoutNow {
 		return m
 	}
-	if t.own.unhurried {
-		t.own = ownTransfer{}
-	}
+	t.own.ordered = addressee(m) == t.own.successor
 	if addressee(m) != t.choice {
 		return m
 	}
@@ -120,7 +136,7 @@ func (t *Transfers) outgoing(m *raftpb.Message) *raftpb.Message {
 }
 
 func (t *Transfers) deadline() time.Duration {
-	if t.own.term == 0 {
+	if t.own.term == 0 || (t.own.ordered && t.own.unhurried) {
 		return never
 	}
 	return t.own.abortAt

@@ -77,7 +77,23 @@ func TestOwnTransferGivesWayToARequestedOne(t *testing.T) {
 		leader, status := damagedLeader(t)
 		leader.Health.BeginTransfer(leader.now(), status)
 		leader.Transfers.BeginRequest(leader.now(), 2, false)
+		leader.expectTransfers(0, 3, 1)
+		leader.expectTransfers(time.Minute)
+	})
+
+	t.Run("the request follows the order to campaign", func(t *testing.T) {
+		leader, status := damagedLeader(t)
+		leader.Health.BeginTransfer(leader.now(), status)
+		leader.send(message(raftpb.MsgTimeoutNow, 1, 3, 0))
+		leader.Transfers.BeginRequest(leader.now(), 2, false)
 		leader.expectTransfers(time.Minute, 3)
+	})
+
+	t.Run("raft will ignore the request", func(t *testing.T) {
+		leader, status := damagedLeader(t)
+		leader.Receive(leader.now(), 2, message(raftpb.MsgTransferLeader, 9, 1, 0))
+		leader.Health.BeginTransfer(leader.now(), status)
+		leader.expectTransfers(0, 3)
 	})
 }
 

@@ -26,6 +26,11 @@ type link struct {
 }
 
 func (l *link) sample(now, rtt time.Duration) {
+	// A peer that has been away may have moved.
+	if now >= l.sampledAt+window {
+		*l = link{}
+	}
+
 	l.rtt = minKnown(l.rtt, rtt)
 	l.shortest = minKnown(l.shortest, rtt)
 	l.sampledAt = now

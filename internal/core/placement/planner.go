@@ -47,7 +47,7 @@ type View struct {
 	Epoch uint64
 	// Chosen is set if the operator has chosen this leader.
 	Chosen bool
-	// Busy is set while another transfer or a change of the voters is in progress.
+	// Busy is set during another transfer, and in a joint configuration.
 	Busy bool
 }
 
