@@ -63,6 +63,7 @@ func TestPreferredMemberTakesOverAtNoCostUnlessTheOperatorChoosesAnother(t *test
 	c.awaitReason(other, "no healthy voter is clearly nearer")
 
 	c.SetArgs(inheritanceArgs("--dv-leader-priority=1"))
+	favorite.Stop()
 	c.check(favorite.Restart(c.ctx))
 	stop := c.keepRequesting(c.Members()...)
 	c.awaitReason(other, favorite.Name+", which has a higher priority (1 instead of 0)")
@@ -85,6 +86,7 @@ func TestLeaderStaysWhileAVoterWouldLoseWrites(t *testing.T) {
 
 	for i, flag := range []string{"--dv-disable=retry", "--dv-leader-priority=1"} {
 		c.SetArgs([]string{flag})
+		followers[i].Stop()
 		c.check(followers[i].Restart(c.ctx))
 	}
 	c.awaitReason(leader, followers[0].Name+" takes no part in placing the leader")
