@@ -50,13 +50,26 @@ type load struct {
 	acks bool
 }
 
+// minRepeatingBytes is the least amount in flight with which the transport can move appends to another connection.
+const minRepeatingBytes = 72 << 10
+
+// maxRepeats returns how many duplicates a follower may receive along with the given number of entries. When
+// appends change their connection, the transport repeats those in flight, which must remain the exception.
+func (l load) maxRepeats(entries uint64) uint64 {
+	if l.window*uint64(l.size) < minRepeatingBytes {
+		return 0
+	}
+	return 2*l.window + entries/4
+}
+
 // A follower tracks which entries one receiving member has received and acknowledged. It is padded
 // to a cache line to avoid false sharing between followers.
 type follower struct {
 	last     atomic.Uint64
+	repeated atomic.Uint64
 	acked    atomic.Uint64 // highest index whose acknowledgement has reached the leader
 	advanced chan struct{} // signaled whenever the follower receives a new entry
-	_        [40]byte
+	_        [32]byte
 }
 
 // runFlood sends entries for about d, and measures the part after the warm-up.
@@ -106,7 +119,7 @@ func (f *flood) close() {
 }
 
 // delivered handles a message at a follower. It fails the measurement unless the message carries
-// the next entry or repeats one, as the transport does when appends change their connection.
+// the next entry, or is a repetition that the load permits.
 func (f *flood) delivered(s *follower, m *raftpb.Message) {
 	index, err := entryIndex(m, f.load.size)
 	before := s.last.Load()
@@ -118,6 +131,9 @@ func (f *flood) delivered(s *follower, m *raftpb.Message) {
 		return
 	}
 	if index <= before || !s.last.CompareAndSwap(before, index) {
+		if n := s.repeated.Add(1); n > f.load.maxRepeats(before-f.first) {
+			f.fail(fmt.Errorf("got entry %d again: %d of %d messages were duplicated", index, n, before-f.first))
+		}
 		return
 	}
 

@@ -62,7 +62,8 @@ type plantedBug struct {
 func plantedBugs() map[string]plantedBug {
 	var kept []*raftpb.Message
 	return map[string]plantedBug{
-		"drops": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return m[1:] }), "lost or reordered"},
+		"drops":      {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return m[1:] }), "lost or reordered"},
+		"duplicates": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return append(m, m[0]) }), "duplicated"},
 		"reorders": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
 			m, kept = append(kept, m[1:]...), m[:1]
 			return m
