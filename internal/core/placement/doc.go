@@ -15,5 +15,5 @@
 //
 //   - E7: Within three minutes of the last fault, no healthy voter is clearly better than the leader, unless
 //     the operator has chosen that leader.
-//   - E8: The members together begin at most MaxTransfersPerHour transfers for placement in any hour.
+//   - E8: The correct members together begin at most MaxTransfersPerHour transfers for placement in any hour.
 package placement
