@@ -49,6 +49,7 @@ func healthy() status.Member {
 			FalseSuspicions:    1,
 			LeaderSuspectAfter: 400,
 			Caution:            &status.Caution{Tolerance: 400, Member: 0xfd422379fda50e48, Pause: 180, Remaining: 725300},
+			FalseExit:          &status.FalseExit{Member: 0xfd422379fda50e48, Remaining: 725300},
 			Last: &status.LastElection{
 				Ended:    *at(65 * time.Second),
 				Term:     7,

@@ -176,6 +176,12 @@ func electionText(s *status.Member, now time.Time) (lines []string) {
 			"failover: the threshold is raised to %.0fms for another %v, because leader %s was unresponsive for %.0fms",
 			c.Tolerance, remaining.Round(time.Second), c.Member, c.Pause))
 	}
+	if x := e.FalseExit; x != nil {
+		remaining := time.Duration(x.Remaining) * time.Millisecond
+		lines = append(lines, fmt.Sprintf(
+			"failover: exits count as silence for another %v, because leader %s refused connections but had not exited",
+			remaining.Round(time.Second), x.Member))
+	}
 	if e.Last != nil {
 		lines = append(lines, lastElectionText(e, now))
 	}

@@ -41,6 +41,36 @@ func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
 	})
 }
 
+func TestStatusAndMetricsShowFalseExit(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		rafts := startRafts(t, 3, ElectionsOn)
+		old := leaderOf(t, rafts)
+		waitArbitrated(t, rafts)
+		rest := others(rafts, old)
+
+		// The absence is too long for a pause, so only the doubt shows.
+		old.dv.Pause()
+		for _, r := range rest {
+			r.dv.control(old.id).Died()
+		}
+		follower := others(rest, leaderOf(t, rest))[0]
+		time.Sleep(3 * time.Second)
+		old.dv.Resume()
+		poll.Until(t, "the follower doubts exits", func() bool { return follower.dv.State().Elections.FalseExit != nil })
+		time.Sleep(10 * time.Second)
+
+		if d := follower.dv.State().Elections.FalseExit; d.Member != old.member() || d.Remaining == 0 {
+			t.Errorf("the doubt is %+v, want one that names member %s and has time left", d, old.id)
+		}
+		if got := countOf(t, follower, "events_total", "false-exit"); got != 1 {
+			t.Errorf("%v events were counted, want 1", got)
+		}
+		if got := countOf(t, follower, "cautious_seconds", ""); got < 9 || got > 11 {
+			t.Errorf("the member has been cautious for %v s, want about 10", got)
+		}
+	})
+}
+
 // awaitStream waits until n has accepted a control stream from the node given as the argument by.
 // Waiting for a route between the two is not enough, because n's own dial can establish one.
 func awaitStream(t *testing.T, n, by *node) {

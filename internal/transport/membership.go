@@ -292,6 +292,9 @@ func (s *membership) describeElections() (*status.Elections, election.State) {
 			Remaining: milliseconds(c.Remaining),
 		}
 	}
+	if x := a.FalseExit; x.Remaining > 0 {
+		elections.FalseExit = &status.FalseExit{Member: x.Member, Remaining: milliseconds(x.Remaining)}
+	}
 	return elections, a
 }
 

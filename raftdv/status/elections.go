@@ -32,6 +32,8 @@ type Elections struct {
 	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
 	// Caution is set while the pause of a leader keeps this member's threshold raised.
 	Caution *Caution `json:"caution,omitempty"`
+	// FalseExit is set while this member treats the exit of a leader as silence.
+	FalseExit *FalseExit `json:"false_exit,omitempty"`
 	// HeldMessages is the number of received messages that the arbiter withholds from raft.
 	HeldMessages int `json:"held_messages"`
 	// Elections counts the elections that this member observed from start to finish.
@@ -52,6 +54,14 @@ type Caution struct {
 	Member fabric.MemberID `json:"member"`
 	Pause  float64         `json:"pause_ms"`
 	// Remaining is the time for which this pause still counts.
+	Remaining float64 `json:"remaining_ms"`
+}
+
+// FalseExit describes why a member treats the exit of a leader as silence.
+type FalseExit struct {
+	// Member is the leader that appeared to exit and returned without a restart, as when its proxy restarts.
+	Member fabric.MemberID `json:"member"`
+	// Remaining is the time, in milliseconds, for which that still counts.
 	Remaining float64 `json:"remaining_ms"`
 }
 
@@ -122,6 +132,9 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 	case election.EventCautious.String():
 		return fmt.Sprintf("%s was unresponsive for only %.0f ms as the leader; "+
 			"raising the suspicion threshold for %.0f minutes", who, e.Duration, election.CautionPeriod.Minutes())
+	case election.EventFalseExit.String():
+		return fmt.Sprintf("%s refused connections as the leader but had not exited, as when a proxy restarts; "+
+			"treating a leader's exit as silence for %.0f minutes", who, election.CautionPeriod.Minutes())
 	case election.EventStarted.String():
 		return fmt.Sprintf("election started: a majority suspects %s in term %d", who, e.Term)
 	case election.EventEndorsed.String():

@@ -42,7 +42,7 @@ type Caution struct {
 	Pause  time.Duration
 	// Remaining is the time for which this pause still counts.
 	Remaining time.Duration
-	// Age is how long the member has been cautious without interruption.
+	// Age is how long the member has been cautious, or has doubted exits, without interruption.
 	Age time.Duration
 }
 
@@ -67,6 +67,7 @@ type pause struct {
 type recentPauses struct {
 	short         pause
 	long          pause
+	falseExit     pause // see false_exit.go
 	cautiousSince time.Duration
 }
 
@@ -97,11 +98,12 @@ func (d *detector) caution() Caution {
 }
 
 // updateAbsence decides from the result of suspicionReason whether this member misses its leader, and
-// records the absence if a majority does.
+// records the absence if a majority misses the leader or has seen it exit.
 func (d *detector) updateAbsence(reason string) {
 	missed := d.misses
 	d.misses = d.leader.elected() && (reason == "silence" || reason == "deaf" || reason == "stalled")
-	if !d.misses {
+	exited := reason == "closed" && d.leader.claimant().exit.open
+	if !d.misses && !exited {
 		return
 	}
 	if !missed {
@@ -124,25 +126,28 @@ func (d *detector) updateAbsence(reason string) {
 	}
 }
 
-// noteReturn ends the absence of p if its new row shows that it sends, receives and makes progress.
+// noteReturn ends the absence and the exit of p if its new row shows that it sends, receives and makes progress.
 func (d *detector) noteReturn(p *peer) {
 	stalled := p.absence.stalled && p.row.progress == p.absence.progress
 	deaf := p.row.is(flagUnanswered) || !p.row.hears(d.cfg.Self)
-	if !p.absence.open || stalled || deaf {
+	if stalled || deaf || d.mayBePosthumous(p) {
 		return
 	}
-	p.absence.open = false
+
+	d.closeExit(p)
+	if !p.absence.open {
+		return
+	}
 
 	length := d.now - p.absence.since
 	restarted := p.incarnation != p.absence.incarnation
+	p.absence = absence{}
 	if restarted || length > d.percentOfTimeout(maxPause) {
 		return
 	}
 
 	before := d.caution().Tolerance
-	if before == 0 {
-		d.pauses.cautiousSince = d.now
-	}
+	d.beginCaution()
 
 	latest := pause{member: p.id, length: length, endedAt: d.now}
 	if length <= d.percentOfTimeout(maxShortPause) {
@@ -153,6 +158,13 @@ func (d *detector) noteReturn(p *peer) {
 
 	if d.caution().Tolerance > before {
 		d.event(Event{Kind: EventCautious, Member: p.id, Took: length})
+	}
+}
+
+// beginCaution must be called before a pause or a false exit is recorded.
+func (d *detector) beginCaution() {
+	if d.caution().Tolerance == 0 && !d.doubtsExits() {
+		d.pauses.cautiousSince = d.now
 	}
 }
 
@@ -176,6 +188,11 @@ func (d *detector) toleratedUntil() time.Duration {
 func (d *detector) tolerates() bool {
 	if !d.misses || d.now >= d.toleratedUntil() || d.hasResigned(d.leader.claimant()) {
 		return false
+	}
+
+	// A voter that believes in exits would otherwise overrule this member's doubt.
+	if d.doubtsExits() {
+		return true
 	}
 
 	// A voter that suspects the leader without missing it has better evidence, such as a closed connection

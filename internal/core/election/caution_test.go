@@ -104,7 +104,7 @@ func (w pausingWorld) failover(told ...*node) time.Duration {
 
 	w.crash(leader, true)
 	for _, n := range told {
-		n.arb.Down(w.clock(n), fabric.MemberID(leader.id))
+		n.arb.Exited(w.clock(n), fabric.MemberID(leader.id))
 		w.act(n)
 	}
 	w.write(follower)

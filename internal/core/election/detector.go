@@ -27,7 +27,7 @@ type detector struct {
 	// answeredAt is when it last had them. Only events depend on it.
 	answeredAt time.Duration
 
-	// These fields belong to caution.go.
+	// These fields belong to caution.go and false_exit.go.
 	misses      bool          // the leader is silent, deaf or stalled beyond the usual threshold
 	missedSince time.Duration // when it last worked before that
 	pauses      recentPauses

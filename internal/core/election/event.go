@@ -21,6 +21,9 @@ const (
 	// EventCautious reports that this member has raised its suspicion threshold for CautionPeriod,
 	// because Member, as the leader, has paused for Took.
 	EventCautious
+	// EventFalseExit reports that this member has begun to treat the exit of a leader as silence, because
+	// Member, as the leader, has appeared to exit and has returned without a restart.
+	EventFalseExit
 	// EventStarted reports that an election has started, because a majority suspects the leader or
 	// candidate of Term. Member is that leader or candidate, or 0 if there is none. Took is the
 	// time since Member was last heard.
@@ -75,6 +78,7 @@ var eventNames = [...]string{
 	EventSuspected:      "suspected",
 	EventFalseSuspicion: "false-suspicion",
 	EventCautious:       "cautious",
+	EventFalseExit:      "false-exit",
 	EventStarted:        "started",
 	EventEndorsed:       "endorsed",
 	EventNominated:      "nominated",

@@ -60,7 +60,7 @@ func (w *world) crash(n *node, silent bool) {
 		if p != n && p.up && p.arb != nil {
 			w.after(w.delayBetween(n, p), p, func() {
 				if !n.up {
-					p.arb.Down(w.clock(p), fabric.MemberID(n.id))
+					p.arb.Exited(w.clock(p), fabric.MemberID(n.id))
 					w.act(p)
 				}
 			})

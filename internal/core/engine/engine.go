@@ -312,6 +312,10 @@ func (e *Engine) updateAbstention() {
 // updateBars applies the changes in who is barred from leading.
 func (e *Engine) updateBars() {
 	for _, id := range e.verifier.updateBars() {
+		// Unlike an exit, a bar is beyond doubt.
+		if e.arbiter != nil {
+			e.arbiter.Down(e.now, id)
+		}
 		e.Gone(e.instant, id)
 	}
 }

@@ -47,7 +47,7 @@ var (
 	descBaseLeaderSuspectAfter = electionFamilies.gauge("election_leader_suspect_after_base_seconds",
 		"Value that leader_suspect_after_seconds would have if a leader's pause did not raise it for 15 minutes.")
 	descCautious = electionFamilies.gauge("election_cautious_seconds",
-		"How long pauses of leaders have kept this member's suspicion threshold raised. 0 after 15 calm minutes.")
+		"How long pauses or false exits of leaders have kept this member slower to suspect one. 0 after 15 calm minutes.")
 )
 
 // electionHistograms records the elections that a member observed from start to finish.
@@ -135,7 +135,7 @@ func (m *Transport) collectElections(e emitter) {
 	e.value(descLeaderSuspectAfter, f.State.LeaderSuspectAfter.Seconds())
 	e.value(descMinLeaderSuspectAfter, f.State.MinLeaderSuspectAfter.Seconds())
 	e.value(descBaseLeaderSuspectAfter, f.State.BaseLeaderSuspectAfter.Seconds())
-	e.value(descCautious, f.State.Caution.Age.Seconds())
+	e.value(descCautious, max(f.State.Caution.Age, f.State.FalseExit.Age).Seconds())
 	for _, c := range f.Events {
 		e.count(descElectionEvents, c.Count, c.Kind.String(), c.Reason)
 	}
