@@ -146,6 +146,8 @@ func (e *Engine) takeRouter() {
 			e.Rollback.routeChanged(p)
 			e.Proposals.routeChanged(p)
 			e.Order.routeChanged(p)
+		} else {
+			e.Proposals.routeLost(p)
 		}
 	}
 	if len(out.Routes) > 0 {

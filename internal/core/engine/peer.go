@@ -28,6 +28,8 @@ type peer struct {
 	// oneWay means, with Config.Fallback, that the peer's last message on a fabric arrived while there was no
 	// route back. That lasts for as long as the peer cannot dial this member.
 	oneWay bool
+	// routeWait belongs to Proposals, which needs it for every message that arrives.
+	routeWait routeWait
 
 	bulk    bulkLink
 	reach   *reach.Peer     // owned by the router

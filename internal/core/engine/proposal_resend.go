@@ -26,6 +26,10 @@ import (
 // A proposal whose client has given up is not resent, because it could replace what the client has
 // written since. So could an earlier copy that is delayed on a broken route. If one may exist, a
 // cancellation is sent with the proposal's number, which makes that copy a duplicate.
+//
+// Rafthttp does not report a loss, and whatever has ended a route, such as the restart of a proxy, has usually
+// broken rafthttp too. If the leader keeps its term, nothing would retry the proposal. So proposals wait for a
+// lost route to return before they fall back to rafthttp.
 type Proposals struct {
 	*env
 	retries *Retries
@@ -57,6 +61,14 @@ const (
 	// proposals are resent to a peer in one step.
 	resendEvery     = 20 * time.Millisecond
 	proposalsAtOnce = 256
+	// fallbacksAtOnce replaces proposalsAtOnce while there is no route. Rafthttp queues only 64 messages to post.
+	fallbacksAtOnce = 32
+	// maxRouteWait limits how long after the loss of a route proposals wait for its return. A proposer that does
+	// not hear the leader could not answer its client anyway. Once it does, the limit is redialWait, in which the
+	// leader dials twice. Messages within closingTime of the loss do not count, because connections end one by one.
+	maxRouteWait = 3 * time.Second
+	redialWait   = 200 * time.Millisecond
+	closingTime  = 100 * time.Millisecond
 	// maxCopies limits the copies of one proposal that are in flight. Each change of route adds one, and a
 	// cut can take a proposal over udp and the stream before a relay delivers it.
 	maxCopies = 4
@@ -214,14 +226,40 @@ func (q *Proposals) release(prop *proposal) {
 	q.bytes -= prop.size
 }
 
-// await queues m until the peer becomes reachable.
-func (q *Proposals) await(p *peer, m *raftpb.Message) {
+// await queues m until the peer becomes reachable, and reports whether that was possible.
+func (q *Proposals) await(p *peer, m *raftpb.Message) (queued bool) {
 	if size, _ := wire.MaxSize(m); size > q.maxFrame {
-		return // Waiting would not help.
+		return false // Waiting would not help.
 	}
 
-	if ticket, _ := q.keep(p, m); ticket != 0 {
-		q.refused(ticket)
+	ticket, _ := q.keep(p, m)
+	if ticket == 0 {
+		return false
+	}
+	q.refused(ticket)
+	return true
+}
+
+// A routeWait is the period in which the proposals for a peer wait for a lost route.
+type routeWait struct {
+	since time.Duration
+	until time.Duration
+}
+
+// awaitsRoute reports whether the proposals for p wait for its lost route, and do not yet fall back to rafthttp.
+func (q *Proposals) awaitsRoute(p *peer) bool {
+	return q.cfg.Rafthttp && !p.hasRoute() && q.now < p.routeWait.until
+}
+
+// routeLost begins the wait for a route to p.
+func (q *Proposals) routeLost(p *peer) {
+	p.routeWait = routeWait{since: q.now, until: q.now + maxRouteWait}
+}
+
+// heardFrom shortens the wait for a route to p, because rafthttp probably reaches it.
+func (q *Proposals) heardFrom(p *peer) {
+	if w := &p.routeWait; q.now >= w.since+closingTime {
+		w.until = min(w.until, q.now+redialWait)
 	}
 }
 
@@ -377,6 +415,11 @@ func (q *Proposals) advance() {
 	resent := map[*peer]int{}
 	for _, prop := range queued {
 		prop.queued = false
+		atOnce := proposalsAtOnce
+		if !prop.to.hasRoute() {
+			atOnce = fallbacksAtOnce
+		}
+
 		switch {
 		case prop.done || q.now >= prop.until:
 		case prop.to.incarnation != prop.incarnation:
@@ -387,7 +430,7 @@ func (q *Proposals) advance() {
 			q.queue(prop, prop.after)
 		case !prop.taken && q.isAbandoned(prop):
 			// No copy has left this member, so there is nothing to cancel.
-		case resent[prop.to] == proposalsAtOnce:
+		case resent[prop.to] == atOnce:
 			q.queue(prop, q.now+resendEvery)
 		default:
 			if sent := q.resend(prop); sent {
@@ -403,7 +446,7 @@ func (q *Proposals) advance() {
 // resend sends a proposal over the current route and reports whether that was possible.
 func (q *Proposals) resend(prop *proposal) bool {
 	p := prop.to
-	if p.paused || q.portIsFull(p) {
+	if p.paused || q.portIsFull(p) || q.awaitsRoute(p) {
 		return false
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -302,7 +303,7 @@ func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
 		}
 		e.Link(e.now(), 2, stream, false)
 		e.Link(e.now(), 2, udp, false)
-		e.pass(200 * ms)
+		e.pass(maxRouteWait + resendEvery)
 		got := e.resent()
 		if taken && len(got) > 0 {
 			t.Errorf("resent a copy with By = %d although the first may have arrived", got[0].By)
@@ -320,6 +321,68 @@ func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
 		if number := got[0].Proposal.Number; number != 0 {
 			t.Errorf("the resent frame has the number %d, want none", number)
 		}
+	}
+}
+
+// newEngineWithLostRoute returns the engine of member 1, which has just lost its route to member 2.
+func newEngineWithLostRoute(t *testing.T) *testEngine {
+	e := newTestEngine(t, 1, nil, 2)
+	e.Link(e.now(), 2, stream, false)
+	e.Link(e.now(), 2, udp, false)
+	return e
+}
+
+// Rafthttp would lose the proposal while the leader's proxy restarts, and its client would wait in vain.
+func TestProposalWaitsForLostRoute(t *testing.T) {
+	e := newEngineWithLostRoute(t)
+	if f := e.send(proposal12("x")); f != nil {
+		t.Fatalf("the proposal was sent with By = %d, want it queued", f.By)
+	}
+
+	// A message that was in flight does not show that rafthttp works.
+	e.pass(closingTime / 2)
+	e.Receive(e.now(), 2, message(raftpb.MsgHeartbeat, 2, 1, 0))
+	e.pass(time.Second)
+	if got := e.resent(); len(got) > 0 {
+		t.Fatalf("the proposal was sent with By = %d while there was no route", got[0].By)
+	}
+
+	e.Link(e.now(), 2, stream, true)
+	e.pass(0)
+	if f := e.again(); f.By != stream || f.Proposal.Number == 0 {
+		t.Errorf("the proposal has By = %d and the number %d, want stream and a number", f.By, f.Proposal.Number)
+	}
+}
+
+func TestProposalsFallBackToRafthttpIfRouteStaysLost(t *testing.T) {
+	for heard, wait := range map[bool]time.Duration{false: maxRouteWait - closingTime, true: redialWait} {
+		e := newEngineWithLostRoute(t)
+		for i := range 2 * fallbacksAtOnce {
+			e.send(proposal12(fmt.Sprint(i)))
+		}
+		e.pass(closingTime)
+		if heard {
+			e.Receive(e.now(), 2, message(raftpb.MsgHeartbeat, 2, 1, 0))
+		}
+
+		e.pass(wait - resendEvery)
+		for i, want := range []int{0, fallbacksAtOnce, fallbacksAtOnce, 0} {
+			if got := len(e.resent()); got != want {
+				t.Errorf("heard = %v: %d proposals were sent in interval %d, want %d", heard, got, i, want)
+			}
+			e.pass(resendEvery)
+		}
+		if f := e.send(proposal12("new")); f == nil || f.By != NoCarrier {
+			t.Errorf("heard = %v: a new proposal has the frame %+v, want one for rafthttp", heard, f)
+		}
+	}
+}
+
+func TestProposalThatCannotBeResentDoesNotWaitForRoute(t *testing.T) {
+	e := newEngineWithLostRoute(t)
+	e.Handshake(e.now(), 2, 0, Features{}) // The peer runs stock etcd now.
+	if f := e.send(proposal12("x")); f == nil || f.By != NoCarrier {
+		t.Errorf("the proposal has the frame %+v, want one for rafthttp", f)
 	}
 }
 
