@@ -147,6 +147,10 @@ func (s *site) wipe(ids ...fabric.MemberID) {
 	for _, id := range ids {
 		mustSucceed(s.t, os.RemoveAll(s.dir(id)))
 	}
+
+	// A member without a directory takes its incarnation from the clock, and virtual time need not have advanced
+	// since its last start. Its peers would then mistake the new process for the old one.
+	time.Sleep(time.Millisecond)
 }
 
 // found creates a group that has some messages.
