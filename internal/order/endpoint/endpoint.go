@@ -480,6 +480,7 @@ func (e *Endpoint) Take(now Instant) Actions {
 	e.checkStalls()
 	e.checkStays()
 	e.updateSuspects()
+	e.checkInsistence()
 	e.propose()
 
 	e.resend()

@@ -27,6 +27,8 @@ type proposer struct {
 	jitter   float64       // random fraction of the timeout that is added to it, in [0, 1)
 	dueAt    time.Duration // time of the next proposal, or 0 if none is scheduled
 
+	insistsUntil time.Duration // see Endpoint.Insist
+
 	proposals uint64 // number of ballots started
 }
 

@@ -18,6 +18,26 @@ func (e *Endpoint) ProposeVoters(now Instant, voters []fabric.MemberID) {
 	e.deadline = now.Mono // The next Take schedules the ballot.
 }
 
+// MaxInsistStalls is how long a member insists on its voters, in units of StallAfter. It leaves time for the promise
+// of a slow member and for the repair of the cut. The member may itself be the faulty one, so the limit and the
+// backoff that the other proposers reach meanwhile must together stay below MaxWaitStalls.
+const MaxInsistStalls = 4
+
+// Insist keeps the ballots of other members from defeating the request of ProposeVoters, for at most MaxInsistStalls.
+// Only one member may call it in each view. See viewchange.Core.SetInsists.
+func (e *Endpoint) Insist(now Instant) {
+	e.setNow(now)
+	e.proposer.insistsUntil = e.now.Mono + MaxInsistStalls*e.cfg.StallAfter
+	e.core.barrier.SetInsists(true)
+}
+
+// checkInsistence ends the effect of Insist when its time is over. The heartbeats are frequent enough for that.
+func (e *Endpoint) checkInsistence() {
+	if e.now.Mono >= e.proposer.insistsUntil {
+		e.core.barrier.SetInsists(false)
+	}
+}
+
 // Trust enters a decided view. See viewchange.Core.Trust.
 func (e *Endpoint) Trust(now Instant, v *viewchange.View) {
 	e.setNow(now)

@@ -82,6 +82,7 @@ type Core struct {
 	initialVotes votes
 
 	proposed   *Config // see ProposeVoters
+	insists    bool    // see SetInsists
 	savedEpoch uint64  // see SavedEpoch
 
 	config  Config // newest configuration known to this member
@@ -346,6 +347,7 @@ func (c *Core) enterView(v *View, stays bool) {
 	c.leading = false
 	c.wedged = false
 	c.proposed = nil
+	c.insists = false
 
 	c.updatePeers()
 	c.resetStreams(previous, stays)

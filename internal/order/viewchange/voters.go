@@ -22,12 +22,33 @@ func (c *Core) IsForeign(id ViewID) bool {
 // still take effect if a voter has accepted it.
 func (c *Core) ProposeVoters(voters []fabric.MemberID) {
 	c.proposed = nil
+	c.insists = false
 	if len(voters) > 0 {
 		cfg := Config{Epoch: c.view.Config.Epoch + 1, Voters: voters}
 		c.proposed = new(cfg.sorted())
 	}
 	c.updatePeers()
 	c.step()
+}
+
+// SetInsists sets whether this member defends its request of ProposeVoters against the ballots of the others, which
+// do not know of the request. While it does, it answers a ballot that excludes nobody with a higher one. Such a ballot
+// needs the promise of every member of the view, so it cannot create a view with the old voters.
+//
+// The setting ends with the request. The caller must end it earlier if the view change lasts too long, and must
+// ensure that only one member insists in each view (invariant V2).
+func (c *Core) SetInsists(insists bool) { c.insists = insists }
+
+// outbids reports whether this member should start a ballot instead of promising one that excludes the given members.
+func (c *Core) outbids(excluded set) bool {
+	if !c.insists || excluded != 0 || !c.canProposeVoters() {
+		return false
+	}
+
+	// Another ballot would only repeat a value that has been accepted, and cannot both exclude members and change
+	// the voters.
+	exclude, _ := c.WantsChange()
+	return len(c.proposals()) == 0 && len(exclude) == 0
 }
 
 // canProposeVoters reports whether there is a request of ProposeVoters, and its new voters are waiting to join.
