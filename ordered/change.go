@@ -1,17 +1,26 @@
 package ordered
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
-// newcomerStalls is how long AddVoter waits for a silent newcomer, in units of StallAfter.
-const newcomerStalls = 5
+// These times are in units of StallAfter.
+const (
+	// newcomerStalls is how long AddVoter waits for a silent newcomer.
+	newcomerStalls = 5
+	// maxRestStalls is the longest wait between a proposal that has failed and the next attempt.
+	maxRestStalls = endpoint.MaxInsistStalls
+	// retryStalls is how long unreliable members stay out of the view after it has interrupted a change.
+	retryStalls = endpoint.MaxWaitStalls
+)
 
 // A change is a call of AddVoter or RemoveVoter.
 type change struct {
@@ -25,16 +34,18 @@ type change struct {
 
 	epoch   uint64        // of the voters that it changes, or zero until a view has been confirmed
 	heardAt time.Duration // when the newcomer was last known to run
+	retryAt time.Duration // the earliest time for the next attempt
 	attempt changeAttempt
 }
 
 // A changeAttempt is the progress of a change in one view and with one process of the newcomer.
 type changeAttempt struct {
-	view      *viewchange.View
-	newcomer  process
-	seq       uint64 // of the kindConfirm, or zero until it has been sent
-	confirmed bool
-	proposed  bool
+	view       *viewchange.View
+	newcomer   process
+	seq        uint64 // of the kindConfirm, or zero until it has been sent
+	confirmed  bool
+	proposed   bool
+	proposedAt time.Duration
 }
 
 func (c *change) holdsIn(cfg *viewchange.Config) bool {
@@ -70,6 +81,11 @@ func refused(format string, args ...any) error {
 //  2. It checks that the new voters would have a majority, and invites a newcomer.
 //  3. It proposes the new voters for the next view.
 //  4. It waits until they are settled.
+//
+// These steps need a view that lasts for several round trips to its slowest member, and the caller's ballot must be the
+// one that ends it. The first member to send the message of step 1 in a view therefore insists on its ballot. If the
+// next view has the same voters, all members keep the unreliable ones out for the next attempt. See
+// docs/design/order.md#changes-of-the-voters.
 type changer struct {
 	*local
 	membership *membership
@@ -77,7 +93,30 @@ type changer struct {
 	commits    *commits
 
 	current *change
+
+	// These fields describe the changes of all members.
+	firstCaller  fabric.MemberID // the sender of the view's first kindConfirm, or zero
+	confirmedAt  time.Duration   // when the latest one was delivered
+	protectUntil time.Duration   // see needsView
 }
+
+// install prepares for the view that has replaced previous.
+func (c *changer) install(previous *viewchange.View) {
+	limit := c.membership.stalls(retryStalls)
+	wasAttempted := c.firstCaller != 0 && c.now.Mono-c.confirmedAt < limit
+	c.firstCaller = 0
+
+	switch {
+	case previous == nil || c.view == nil || previous.Config.Epoch != c.view.Config.Epoch:
+		c.protectUntil = 0
+	case wasAttempted:
+		c.protectUntil = c.now.Mono + limit
+	}
+}
+
+// needsView reports whether unreliable members should be kept from ending the view, because some member is probably
+// repeating a change. That member may have given up, so the wait is limited.
+func (c *changer) needsView() bool { return c.now.Mono < c.protectUntil }
 
 // begin starts a change. No other may be in progress.
 func (c *changer) begin(ch *change) {
@@ -96,8 +135,13 @@ func (c *changer) end() {
 
 // restart withdraws the current attempt in favor of another.
 func (c *changer) restart(next changeAttempt) {
-	if c.current.attempt.proposed {
+	if a := &c.current.attempt; a.proposed {
 		c.endpoint.ProposeVoters(c.now, nil)
+
+		// The proposal has paused the group. Let it work for as long, or a series of failures could keep it from
+		// committing anything.
+		rest := min(c.now.Mono-a.proposedAt, c.membership.stalls(maxRestStalls))
+		c.current.retryAt = c.now.Mono + rest
 	}
 	c.membership.invite(process{})
 	c.current.attempt = next
@@ -179,7 +223,7 @@ func (c *changer) findNewcomer(ch *change, cfg *viewchange.Config) (process, err
 // confirm sends the message of step 1.
 func (c *changer) confirm(ch *change) error {
 	a := &ch.attempt
-	if c.view != a.view {
+	if c.view != a.view || c.now.Mono < ch.retryAt {
 		return errAwaitsView
 	}
 
@@ -211,6 +255,9 @@ func (c *changer) keepsCommits(ch *change) bool {
 
 // applyConfirm processes the delivery of a kindConfirm.
 func (c *changer) applyConfirm(e *event) {
+	c.firstCaller = cmp.Or(c.firstCaller, e.From.Member)
+	c.confirmedAt = c.now.Mono
+
 	ch := c.current
 	if ch == nil || ch.attempt.view != c.view {
 		return
@@ -249,7 +296,11 @@ func (c *changer) propose(ch *change, next *viewchange.Config) error {
 	}
 
 	c.endpoint.ProposeVoters(c.now, next.Voters)
+	if c.firstCaller == c.self.Member {
+		c.endpoint.Insist(c.now)
+	}
 	ch.attempt.proposed = true
+	ch.attempt.proposedAt = c.now.Mono
 	return errAwaitsDecision
 }
 

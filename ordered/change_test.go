@@ -99,10 +99,15 @@ func TestOneOfTwoSimultaneousChangesFails(t *testing.T) {
 	first := s.operator.begin(s.host(1), 5, false)
 	second := s.operator.begin(s.host(2), 4, false)
 	s.wait("both calls return", func() bool { return first.done && second.done })
-	if first.err != nil || !errors.Is(second.err, ErrConflict) || !s.operator.isVoter(4) {
+
+	winner, loser := first, second
+	if first.err != nil {
+		winner, loser = second, first
+	}
+	if winner.err != nil || !errors.Is(loser.err, ErrConflict) || !s.operator.isVoter(loser.member) {
 		t.Fatalf("the calls return %v and %v, and the voters are %v", first.err, second.err, s.operator.latest.Config)
 	}
-	s.remove(2, 4, nil)
+	s.remove(2, loser.member, nil)
 }
 
 func TestLatestNewcomerLearnsOfItsRemoval(t *testing.T) {

@@ -247,12 +247,12 @@ func (c *commits) answerInquiry(p *packet) {
 	}
 }
 
-// protectView keeps unreliable members from ending a view before its first commit, which takes several round trips
-// to the slowest member. The limit ends the wait in a view that cannot commit without them.
-func (c *commits) protectView() {
+// needsView reports whether unreliable members should be kept from ending the view before its first commit, which takes
+// several round trips to the slowest member. The limit ends the wait in a view that cannot commit without them.
+func (c *commits) needsView() bool {
 	limit := endpoint.MaxWaitStalls * c.endpoint.Config().StallAfter
-	awaitsCommit := c.view != nil && c.upTo.view != c.view.Number
-	c.endpoint.KeepSuspectsOut(awaitsCommit && c.now.Mono-c.installedAt < limit)
+	awaitsCommit := c.log != nil && c.view != nil && c.upTo.view != c.view.Number
+	return awaitsCommit && c.now.Mono-c.installedAt < limit
 }
 
 // awaited returns the other members whose reports the next commit lacks.

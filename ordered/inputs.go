@@ -222,13 +222,13 @@ func (s *service) finishRound() {
 	s.retention.trimHistory()
 	if s.cfg.mode == modeDurable {
 		s.commits.run()
-		s.commits.protectView()
 		s.replica.runLog(s.commits.upTo, s.throttle.queue.all)
 		s.commits.checkDisk()
 	}
 
 	s.membership.run()
 	s.changer.run()
+	s.endpoint.KeepSuspectsOut(s.commits.needsView() || s.changer.needsView())
 	s.sendControls()
 	s.throttle.applyBackpressure()
 	s.departure.run()
@@ -341,5 +341,6 @@ func (s *service) install(in *viewchange.Installed) {
 	}
 	s.commits.install(in.Stayed)
 	s.watchdog.install()
+	s.changer.install(previous)
 	s.state.install(in, previous)
 }

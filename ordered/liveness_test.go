@@ -51,6 +51,7 @@ type minorityRun struct {
 	members int
 	senders []fabric.MemberID // one must be healthy
 	faults  []minority.Fault
+	changes []plannedChange // are made one after the other
 	length  time.Duration
 	window  int         // 0 selects the default
 	plant   func(*host) // if not nil, plants a bug before each step of a member
@@ -61,7 +62,7 @@ func randomMinorityRun(kind groupKind, seed uint64) minorityRun {
 	run := minorityRun{
 		kind:    kind,
 		seed:    seed,
-		members: []int{3, 3, 4, 5, 5}[r.IntN(5)],
+		members: []int{3, 3, 4, 5, 5, 7}[r.IntN(6)],
 		length:  []time.Duration{25, 25, 25, 70}[r.IntN(4)] * time.Second,
 		window:  []int{16, 1024}[r.IntN(2)],
 	}
@@ -74,17 +75,29 @@ func randomMinorityRun(kind groupKind, seed uint64) minorityRun {
 			run.senders = append(run.senders, id)
 		}
 	}
+
+	if r.IntN(3) > 0 {
+		run.changes = randomChanges(r, run.members, run.faults)
+	}
 	return run
 }
 
+// A minorityResult holds the measurements of a minorityRun.
+type minorityResult struct {
+	*minority.Progress
+	longestChange time.Duration
+}
+
 // run injects the faults into a settled group, and then lets it recover.
-func (r minorityRun) run(t testing.TB) (*minority.Progress, error) {
+func (r minorityRun) run(t testing.TB) (minorityResult, error) {
 	link := sim.Faults{Delay: time.Millisecond, Jitter: 100 * time.Microsecond}
-	w := newServiceSim(t, r.members, sim.Config{Seed: r.seed, Faults: link}, r.kind.mode)
+	w := newServiceSim(t, r.members+1, sim.Config{Seed: r.seed, Faults: link}, r.kind.mode)
 	w.endpoint.Window = r.window
 	w.endpoint.WindowBytes = 1 << 20
 	w.stateSize = 1 << 10
-	startScenario(t, w)
+	founders := w.voters()[:r.members]
+	w.start(founders...)
+	scenario{serviceSim: w, t: t}.grow(founders...)
 
 	healthy := minority.Healthy(r.members, r.faults)
 	stallAfter := w.hosts[0].endpoint.Config().StallAfter
@@ -93,23 +106,24 @@ func (r minorityRun) run(t testing.TB) (*minority.Progress, error) {
 	w.injectFaults(link, r.faults)
 	w.injector.Progress = progress
 	w.before = r.plant
+	changes := newChangeSeries(w, r.changes, healthy)
 
-	for end := w.net.Now() + r.length; w.net.Now() < end && w.err == nil; {
+	for end := w.net.Now() + r.length; (w.net.Now() < end || changes.isOwed()) && w.err == nil; {
 		r.sendAll(w)
 		progress.Installed(w.net.Now(), w.operator.latest.Number)
 		w.net.Advance(sendEvery)
 
-		if err := progress.Check(w.net.Now(), healthy, len(healthy)); err != nil {
-			return progress, fmt.Errorf("at %v: %w", w.net.Now(), err)
+		if err := errors.Join(progress.Check(w.net.Now(), healthy, len(healthy)), changes.step()); err != nil {
+			return minorityResult{progress, changes.longest}, fmt.Errorf("at %v: %w", w.net.Now(), err)
 		}
 	}
 
 	w.injector.Heal()
-	if !w.until(rejoinLimit, w.settled) {
+	if !w.until(rejoinLimit, changes.finish) || !w.until(rejoinLimit, w.settled) {
 		w.failStuck()
 	}
 	w.finish()
-	return progress, w.err
+	return minorityResult{progress, changes.longest}, w.err
 }
 
 // sendAll lets each running sender try to send one message within the next interval.
@@ -129,10 +143,11 @@ func (r minorityRun) sendAll(w *serviceSim) {
 func (w *serviceSim) injectFaults(link sim.Faults, faults []minority.Fault) {
 	w.injector = &minority.Injector{Net: w.net, Members: len(w.hosts), Link: link}
 	w.injector.SetCrashed = func(id fabric.MemberID, crashed bool) {
-		if crashed {
-			w.kill(id)
-		} else {
+		switch {
+		case !crashed:
 			w.start(id)
+		case w.hosts[id-1] != nil: // A removed member has stopped by itself.
+			w.kill(id)
 		}
 	}
 	w.injector.SetCut = func(from, to fabric.MemberID, cut bool) {
@@ -148,7 +163,7 @@ func (w *serviceSim) injectFaults(link sim.Faults, faults []minority.Fault) {
 func TestHealthyMajorityKeepsDelivering(t *testing.T) {
 	for _, kind := range groupKinds {
 		t.Run(kind.name, func(t *testing.T) {
-			var longest time.Duration
+			var longest, longestChange time.Duration
 			mostViews := 0
 			for seed := *stormSeed; seed < *stormSeed+*minoritySeeds; seed++ {
 				run := randomMinorityRun(kind, seed)
@@ -159,10 +174,11 @@ func TestHealthyMajorityKeepsDelivering(t *testing.T) {
 				}
 
 				longest = max(longest, progress.LongestWait)
+				longestChange = max(longestChange, progress.longestChange)
 				mostViews = max(mostViews, progress.MostViews)
 			}
-			t.Logf("%d seeds: the longest wait was %v, and a minute had at most %d views",
-				*minoritySeeds, longest, mostViews)
+			t.Logf("%d seeds: the longest wait was %v, the longest change took %v, and a minute had at most %d views",
+				*minoritySeeds, longest, longestChange, mostViews)
 		})
 	}
 }
