@@ -220,8 +220,7 @@ func (c *cluster) beginAttack() {
 // transferTo asks the leader to make m its successor.
 func (c *cluster) transferTo(m *member) {
 	if leader := c.leader(); leader != nil {
-		leader.node.rn.TransferLeader(uint64(m.id))
-		leader.node.settle()
+		leader.node.requestTransfer(m, true)
 	}
 }
 

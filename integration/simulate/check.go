@@ -49,6 +49,8 @@ type checks struct {
 	holds         heldCheck         // bound on how long messages are held (E3)
 	endorsements  endorsementCheck  // each member supports one candidate per election attempt (E4)
 	logBounds     logBoundsCheck    // an idle follower publishes exactly where its log ends (E6)
+	bestLeader    bestLeaderCheck   // no voter stays clearly better than the leader (E7)
+	moveBound     moveBoundCheck    // bound on the transfers for placement (E8)
 	orders        orderCheck        // totally ordered delivery and membership views (B1 to V2)
 	early         earlyCheck        // early commit and quorum reads (C1 to Q1)
 	confirms      confirmCheck      // no stale leader is confirmed (L1)
@@ -78,6 +80,7 @@ func (k *checks) init(c *cluster) {
 	k.elections.init(c)
 	k.endorsements.seen = map[attempt]endorsement{}
 	k.orders.init(c)
+	k.bestLeader.c = c
 	k.disks.c = c
 	k.rollbackVotes.c = c
 	k.once = onceCheck{}
@@ -102,6 +105,7 @@ func (k *checks) role(n *node) {
 		k.leaders.leads(n)
 		k.rounds.elected(n)
 		k.elections.elected(n)
+		k.bestLeader.elected(n)
 		if t := k.c.trial; t != nil {
 			t.elected(n)
 		}
@@ -112,6 +116,7 @@ func (k *checks) role(n *node) {
 func (k *checks) stepped(n *node, m *raftpb.Message) {
 	k.early.stepped(n, m)
 	k.disks.stepped(n, m)
+	k.bestLeader.stepped(m)
 
 	if m.GetType() == raftpb.MsgVote {
 		k.rounds.stepped(n, m)
@@ -126,6 +131,7 @@ func (k *checks) stepped(n *node, m *raftpb.Message) {
 func (k *checks) emitted(n *node, m *raftpb.Message) {
 	k.rows.emitted(m)
 	k.elections.emitted(n, m)
+	k.bestLeader.emitted(m)
 	if t := k.c.trial; t != nil {
 		t.emitted(n, m)
 	}
@@ -136,6 +142,12 @@ func (k *checks) sent(n *node, m *raftpb.Message) {
 	k.votes.sent(n, m)
 	k.disks.sent(n, m)
 	k.rollbackVotes.sent(n, m)
+}
+
+// moved records that a leader began a transfer for placement.
+func (k *checks) moved(n *node) {
+	k.bestLeader.moved(n)
+	k.moveBound.moved(n)
 }
 
 // published records that a member published its row.
@@ -186,6 +198,7 @@ func (k *checks) look() {
 	k.ledger.look()
 	k.holds.look(k.c)
 	k.rollbackVotes.look()
+	k.bestLeader.look()
 }
 
 // end runs the final checks, after the cluster has become idle.

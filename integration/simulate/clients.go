@@ -1,6 +1,7 @@
 package simulate
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"time"
 
@@ -84,7 +85,8 @@ func (cs *clients) stop() { cs.stopped = true }
 
 // later schedules a client's next call after a random pause.
 func (cs *clients) later(client int) {
-	cs.c.net.After(time.Duration(cs.rng.ExpFloat64()*float64(think)), func() { cs.begin(client) })
+	mean := cmp.Or(cs.c.cfg.hooks.think, think)
+	cs.c.net.After(time.Duration(cs.rng.ExpFloat64()*float64(mean)), func() { cs.begin(client) })
 }
 
 func (cs *clients) tick() int64 {

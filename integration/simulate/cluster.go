@@ -29,13 +29,15 @@ type cluster struct {
 	// those of direct frames.
 	relayed    uint64
 	linkFaults []*linkFault
-	cut        map[[2]*member]int // number of active cuts for each directed link
-	failover   *failover          // most recent failover
-	trial      *labTrial          // state of the experiment; nil unless started by RunLab
-	ongoing    map[string]int     // number of active faults of each kind
+	cut        map[[2]*member]int        // number of active cuts for each directed link
+	links      map[[2]*member]sim.Faults // behavior of each directed link that departs from base
+	failover   *failover                 // most recent failover
+	trial      *labTrial                 // state of the experiment; nil unless started by RunLab
+	ongoing    map[string]int            // number of active faults of each kind
 	// faultsPausedUntil suppresses new faults so that a restarted member can query its peers.
 	faultsPausedUntil time.Duration
 	kernelRNG         *rand.Rand
+	sampleRNG         *rand.Rand
 	clients           *clients
 	report            Report
 	lostAt            time.Duration // when the leader crashed or was paused; -1 if it was not
@@ -87,6 +89,8 @@ func newCluster(cfg Config) (*cluster, error) {
 		lostAt:    -1,
 		relayed:   1 << 63,
 		cut:       map[[2]*member]int{},
+		links:     map[[2]*member]sim.Faults{},
+		sampleRNG: stream(cfg.Seed, streamSamples),
 		ongoing:   map[string]int{},
 		kernelRNG: stream(cfg.Seed, streamKernels),
 		rng:       stream(cfg.Seed, streamCluster),
@@ -126,7 +130,7 @@ func newCluster(cfg Config) (*cluster, error) {
 	}
 
 	c.wideArea = cfg.lab == nil && cfg.hasFastFollowers() && cfg.Seed%4 == 0
-	if c.wideArea {
+	if c.wideArea || cfg.hooks.delay != nil {
 		c.relink()
 	}
 
@@ -259,6 +263,10 @@ const (
 func Run(cfg Config) (*Report, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
 	started := time.Now()
+	if cfg.priority == nil && hasRandomPriorities(cfg.Seed) {
+		cfg.priority = randomPriorities(cfg.Seed)
+	}
+
 	c, err := newCluster(cfg)
 	if err != nil {
 		return nil, err

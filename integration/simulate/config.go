@@ -80,6 +80,8 @@ type Config struct {
 	log    *labLog
 	attack *attackRun
 	hooks  hooks
+	// priority, if not nil, replaces LeaderPriority for the member with the given index.
+	priority func(rank int) int
 }
 
 // hooks lets the tests of this package inject bugs. It is the zero value outside tests.
@@ -101,6 +103,11 @@ type hooks struct {
 
 	// orderEvent alters an ordering event before it is checked, or hides it by returning false.
 	orderEvent func(n *node, e *endpoint.Event) bool
+
+	// delay returns the one-way delay between two members in the absence of faults.
+	delay func(a, b *member) time.Duration
+	// think replaces the mean time between two calls of a client.
+	think time.Duration
 
 	// direct reports whether a starting member runs without ordered delivery despite Config.Ordered.
 	direct      func(m *member) bool

@@ -45,14 +45,16 @@ const (
 	streamSchedule
 	streamFault // plus the fault number
 
-	streamFailovers = 1 << 32
-	streamKernels   = 1<<32 + 1
-	streamReadBacks = 1<<32 + 2
-	streamRollbacks = 1<<32 + 3
-	streamOverloads = 1<<32 + 4
-	streamPairs     = 1 << 33 // plus lowerID<<16 + higherID
-	streamKeys      = 1 << 41 // plus memberID<<20 + incarnation
-	streamSynthetic = 1 << 40 // plus memberID<<20 + incarnation
+	streamFailovers  = 1 << 32
+	streamKernels    = 1<<32 + 1
+	streamReadBacks  = 1<<32 + 2
+	streamRollbacks  = 1<<32 + 3
+	streamOverloads  = 1<<32 + 4
+	streamSamples    = 1<<32 + 5
+	streamPriorities = 1 << 34 // plus the member's rank
+	streamPairs      = 1 << 33 // plus lowerID<<16 + higherID
+	streamKeys       = 1 << 41 // plus memberID<<20 + incarnation
+	streamSynthetic  = 1 << 40 // plus memberID<<20 + incarnation
 )
 
 func stream(seed, which uint64) *mathrand.Rand { return mathrand.New(mathrand.NewPCG(seed, which)) }

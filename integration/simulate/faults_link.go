@@ -30,7 +30,7 @@ func (c *cluster) relink() {
 				}
 			}
 
-			if err := c.net.SetLink(a.id, b.id, f); err != nil {
+			if err := c.setLink(a, b, f); err != nil {
 				c.fail("exercised", "%v", err)
 			}
 		}
@@ -41,7 +41,10 @@ func (c *cluster) relink() {
 // its own wide-area delay.
 func (c *cluster) baseOf(a, b *member) sim.Faults {
 	f := c.base
-	if c.wideArea {
+	if h := c.cfg.hooks.delay; h != nil {
+		f.Delay = h(a, b)
+		f.Jitter = f.Delay / 16
+	} else if c.wideArea {
 		// The stream depends only on the pair, so every call and both directions get the same delay.
 		rng := stream(c.cfg.Seed, streamPairs+uint64(min(a.id, b.id))<<16+uint64(max(a.id, b.id)))
 		f.Delay = 5*time.Millisecond + rand64(rng, 55*time.Millisecond)

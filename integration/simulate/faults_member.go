@@ -123,7 +123,7 @@ func storageSlow(s *injection) func() {
 	return func() { m.disk.factor -= factor }
 }
 
-// transfer asks the leader to transfer leadership to a random voter.
+// transfer has an operator ask the leader to transfer leadership to a random voter.
 func transfer(s *injection) func() {
 	l := s.c.leader()
 	if l == nil || l.paused > 0 {
@@ -137,7 +137,6 @@ func transfer(s *injection) func() {
 	}
 
 	s.c.trace("%s is asked to transfer leadership to %s", l.id, to.id)
-	l.node.rn.TransferLeader(uint64(to.id))
-	l.node.settle()
+	l.node.requestTransfer(to, true)
 	return func() {}
 }

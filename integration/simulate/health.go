@@ -74,6 +74,7 @@ func (n *node) transferLeadership() {
 
 	n.c.trace("%s is impaired, and transfers leadership to %s", n.m.id, transfer.To)
 	n.c.report.HealthTransfers++
+	n.c.checks.bestLeader.superseded()
 }
 
 // checkHealthy checks that no running voter has a symptom at the end of the run.

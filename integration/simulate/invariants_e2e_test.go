@@ -40,7 +40,9 @@ func invariantRuns() (runs []Config) {
 
 		runs = append(runs, ordered, late, rolledBack)
 	}
-	return runs
+
+	// Only a run that goes on for minutes after its faults checks E7.
+	return append(runs, scattered(placementSeed, 3))
 }
 
 // TestInvariantsHoldAndInjectedBugsAreCaught runs seeds that must satisfy every invariant, and planted bugs
@@ -73,7 +75,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 	caught := map[string]int{}
 	planted := map[string]int{}
 	allPlants := slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants,
-		diskPlants, rollbackVotePlants, auditPlants, healthPlants)
+		diskPlants, rollbackVotePlants, auditPlants, healthPlants, placementPlants)
 	for _, p := range allPlants {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")

@@ -31,7 +31,7 @@ func run(t testing.TB, cfg Config) *Report {
 // of a check or the prefix of several.
 var invariants = []string{
 	"F1", "F2", "F3", "R1",
-	"E1", "E2", "E3", "E4", "E6",
+	"E1", "E2", "E3", "E4", "E6", "E7", "E8",
 	"B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2",
 	"C1", "C2", "C3", "C4", "C7", "Q1", "L1", "X1",
 	"H1", "H4", "H11", "I1", "A2", "health", "raft", "linearizable",
@@ -53,6 +53,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		all.Retries += z.Retries + z.DropRetries
 		all.Rollbacks += z.Rollbacks - z.UnsafeRollbacks // Those end a run before its final checks.
 		all.Elections += z.Elections
+		all.PlacementTransfers += z.PlacementTransfers
 		all.Held += z.Held
 		all.Endorsements += z.Endorsements
 		all.Views += z.Views
@@ -72,6 +73,8 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d messages held", all.Held), true
 	case "E4":
 		return fmt.Sprintf("%d endorsements", all.Endorsements), true
+	case "E7", "E8":
+		return fmt.Sprintf("%d transfers for placement", all.PlacementTransfers), true
 	case "B1", "V1", "V2":
 		return fmt.Sprintf("%d views installed", all.Views), true
 	case "C1", "C2", "C3", "C4", "C7":

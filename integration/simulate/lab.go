@@ -51,8 +51,11 @@ type Lab struct {
 
 	// Timeline may use the faults that LabFaults returns.
 	Timeline timeline.Timeline
-	// FirstLeader, if not empty, names the member that leads when the timeline starts.
+	// FirstLeader, if not empty, names the member that leads when the timeline starts. It counts as chosen by
+	// the operator, so placement does not replace it.
 	FirstLeader string
+	// Priorities is empty, or holds the leader priority of each member.
+	Priorities []int
 	// Skew is the number of entries by which a minority of followers lags when the timeline starts.
 	Skew int
 	// WarmUp is the time before the timeline starts. It is extended until there is a leader.
@@ -138,11 +141,15 @@ func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 		lab.Timeline.Validate(cfg.Members, cfg.Duration),
 		lab.Distances.Validate(cfg.Members),
 		timeline.CheckFirstLeader(lab.FirstLeader, cfg.Members),
+		CheckPriorities(lab.Priorities, cfg.Members),
 	)
 	if err != nil {
 		return nil, err
 	}
 
+	if len(lab.Priorities) > 0 {
+		cfg.priority = func(rank int) int { return lab.Priorities[rank] }
+	}
 	if cfg.Members > election.MaxMembers || lab.Election < engine.MinElectionTimeout {
 		cfg.Elections = election.Off
 	}
@@ -295,7 +302,13 @@ func (t *labTrial) warmUp() *member {
 	lagging := t.isolateLaggards()
 	t.advance(t.WarmUp / 4)
 	lagging.set(nil)
-	return t.awaitLeader()
+
+	// The first leader counts as the operator's choice even if it has needed no transfer.
+	leader := t.awaitLeader()
+	if leader != nil && t.FirstLeader != "" {
+		leader.node.requestTransfer(leader, true)
+	}
+	return leader
 }
 
 // firstLeader returns the member that must lead when the timeline starts, or nil if any may.
@@ -316,8 +329,7 @@ func (t *labTrial) awaitLeader() *member {
 		switch m := t.c.leader(); {
 		case m == nil:
 		case wanted != nil && m != wanted:
-			m.node.rn.TransferLeader(uint64(wanted.id))
-			m.node.settle()
+			m.node.requestTransfer(wanted, true)
 		default:
 			term, _ := m.node.log.Term(m.node.applied)
 			if term == m.node.term {

@@ -145,7 +145,7 @@ func (f *labFaults) relink() {
 			link := c.siteLink(from, to)
 			link.Delay += state.Delay
 			link.Loss = state.LossWith(link.Loss)
-			if err := c.net.SetLink(from.id, to.id, link); err != nil {
+			if err := c.setLink(from, to, link); err != nil {
 				c.fail("exercised", "%v", err)
 			}
 		}

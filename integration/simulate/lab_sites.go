@@ -18,7 +18,7 @@ func (c *cluster) linkSites() error {
 
 	for _, from := range c.members {
 		for _, to := range c.members {
-			if err := c.net.SetLink(from.id, to.id, c.siteLink(from, to)); err != nil {
+			if err := c.setLink(from, to, c.siteLink(from, to)); err != nil {
 				return err
 			}
 		}

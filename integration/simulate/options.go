@@ -47,6 +47,8 @@ func (c *Config) Disable(names ...string) error {
 		}
 		*enabled = false
 	}
+
+	c.Placement = c.Placement && c.LeaderTransfer
 	return nil
 }
 
@@ -84,6 +86,7 @@ func (c *Config) usesLeases() bool { return c.Confirm && c.lab == nil }
 func (m *member) chooseOptions() Options {
 	cfg := &m.c.cfg
 	o := cfg.Options
+	o.LeaderPriority = m.priority()
 
 	if cfg.Mixed && m.rank == 0 {
 		o.Retries = false

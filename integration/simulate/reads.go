@@ -27,14 +27,15 @@ func (r *read) context() []byte {
 	return binary.LittleEndian.AppendUint64(nil, r.call.number|(r.tries-1)<<48)
 }
 
-// read starts a linearizable read. It returns false if there is no leader and no quorum read is
-// possible.
+// read starts a linearizable read. It returns false if there is no leader, no quorum read is possible,
+// and the member would not repeat the read.
 func (n *node) read(call *call) bool {
 	// Half of a leader's reads stand for those of etcd's server, and the others for those of its clients.
 	testsLeadership := n.leads && call.number%2 == 0
 
 	r := &read{Read: n.eng.BeginRead(n.instant(), testsLeadership), call: call}
-	if n.lead == raft.None && r.Question == 0 {
+	isRepeated := n.options.Retries && n.c.cfg.hasFastFollowers()
+	if n.lead == raft.None && r.Question == 0 && !isRepeated {
 		return false
 	}
 	if h := n.c.cfg.hooks.staleReads; h != nil && h(n.m) {

@@ -155,6 +155,7 @@ func (s *injection) run() {
 	c.report.Faults[s.Kind]++
 	c.ongoing[s.Kind]++
 	c.checks.elections.faultBegins(s.Kind)
+	c.checks.bestLeader.faultActive(s.Kind)
 
 	c.net.At(s.At+s.For, func() {
 		c.trace("%s ends", s.Kind)

@@ -76,6 +76,7 @@ func (s *Summary) add(r *Report) {
 	z.Held += r.Held
 	z.Endorsements += r.Endorsements
 	z.HealthTransfers += r.HealthTransfers
+	z.PlacementTransfers += r.PlacementTransfers
 
 	z.Rollbacks += r.Rollbacks
 	z.Recovered += r.Recovered
@@ -151,7 +152,7 @@ func (s *Summary) Write(w io.Writer) {
 		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d reconstructed from rows; "+
 			"%d restarts, %d snapshots, %d configurations\n",
 			z.Acked, z.Reads, z.Messages, z.FromRows, z.Restarts, z.Snapshots, z.Reconfigs)
-		z.writeHealth(w)
+		z.writeTransfers(w)
 		if s := z.Wall.Seconds(); s > 0 {
 			fmt.Fprintf(w, "  speed       %.2f M fabric events/s, %.0f k raft messages/s\n",
 				float64(z.Events)/s/1e6, float64(z.Messages)/s/1e3)
