@@ -22,20 +22,17 @@ var placementPlants = []plant{
 		cfg.hooks.schedule = periodic("crash-leader", 1, 0)
 		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return noTransfers{memberEngine: e} }
 	}},
-	{check: checkE7, name: "the published distances are wrong", members: 3, put: func(cfg *Config) {
+	{check: checkE7, name: "near members publish a long distance", members: 3, put: func(cfg *Config) {
 		*cfg = lightlyLoaded(cfg.Seed, cfg.Members)
 		cfg.Duration = placedWithin + 2*calm
 		cfg.priority = priorities()
 		cfg.hooks.delay = thirdIsAway(60 * time.Millisecond)
-		cfg.hooks.schedule = periodic("crash-leader", 1, 0)
+		cfg.Only = []int{}
 		cfg.hooks.engine = func(n *node, e memberEngine) memberEngine {
-			return forgedReports{memberEngine: e, forge: func(report []byte) {
-				// The third member wins the election with the figure that the others should have.
-				setDistance(report, 60*time.Millisecond)
-				if n.m.id == 3 {
-					setDistance(report, 0)
-				}
-			}}
+			if n.m.id == 3 {
+				n.sim.After(faultFree, func() { n.c.leader().node.requestTransfer(n.m, false) })
+			}
+			return forgedReports{memberEngine: e, forge: func(report []byte) { setDistance(report, 60*time.Millisecond) }}
 		}
 	}},
 	{check: checkE7, name: "a successor does not learn that it was chosen", members: 3, put: func(cfg *Config) {
