@@ -52,6 +52,9 @@ func (s *Spec) explainTimelines(w io.Writer) {
 		for _, distance := range c.Distances {
 			fmt.Fprintf(&text, "  throughout: %v\n", distance)
 		}
+		if c.Priorities != nil {
+			fmt.Fprintf(&text, "  throughout: the leader priorities are %s\n", describePriorities(c.Priorities))
+		}
 		if c.FirstLeader != "" {
 			fmt.Fprintf(&text, "  at first: %s leads\n", c.FirstLeader)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/raftdv/dv/integration/bench/clusterbench"
@@ -13,8 +14,8 @@ import (
 // realOverhead estimates the time that a cluster of real processes takes to start, recover and stop.
 const realOverhead = 5 * time.Second
 
-// Processes returns the configuration of real processes for a cell, without the programs and the seed.
-// The error names each setting that real processes cannot reproduce. The faults are not checked.
+// Processes returns the configuration of real processes for a cell, without the programs, the seed and the
+// priorities. The error names each setting that real processes cannot reproduce. The faults are not checked.
 func (s *Spec) Processes(c *Cell) (clusterbench.TrialConfig, error) {
 	transport := transportOf(c.Value("transport"))
 	heartbeat, election := c.raftTimers()
@@ -99,6 +100,19 @@ func (t *realRunner) Try(trial uint64) (Result, error) {
 	cfg.Seed = seed
 	if err := errors.Join(err, cfg.Validate()); err != nil {
 		return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
+	}
+
+	if c.Priorities != nil {
+		dir, err := os.MkdirTemp("", "raftdv-storm-")
+		if err != nil {
+			return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
+		}
+		defer os.RemoveAll(dir)
+
+		cfg.DV, err = writeLauncher(dir, cfg.DV, c.Priorities)
+		if err != nil {
+			return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
+		}
 	}
 
 	r, err := clusterbench.RunTrial(t.ctx, cfg)

@@ -62,7 +62,12 @@ func schema() object {
 			"description":          "The round-trip time between each pair of sites, like east<->west: 40ms.",
 		},
 		"first_leader": scalar("The member that leads when the timeline starts, like m1. By default, any may."),
-		"timeline":     timelineSchema(),
+		"priorities": object{
+			"type":                 "object",
+			"additionalProperties": scalar("A leader priority, from -100 to 100."),
+			"description":          "The leader priority of members or sites, like m1+m2: 10. Default 0. Stock ignores it.",
+		},
+		"timeline": timelineSchema(),
 		"exclude": object{
 			"type": "array",
 			"items": object{

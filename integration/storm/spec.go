@@ -80,6 +80,8 @@ type Cell struct {
 	Distances timeline.Distances
 	// FirstLeader, if not empty, names the member that leads when the timeline starts.
 	FirstLeader string
+	// Priorities holds the leader priority of each member. It is nil if the scenario sets none, and for stock etcd.
+	Priorities []int
 	// Rate is the number of writes per second, and Size the size of each write in bytes.
 	Rate int
 	Size int

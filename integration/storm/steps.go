@@ -61,7 +61,7 @@ func (p *parser) variables(root *yaml.Node) {
 }
 
 // keysWithVariables lists the keys of a scenario under which variables are replaced.
-var keysWithVariables = []string{"timeline", "workload", "sites", "distances", "first_leader"}
+var keysWithVariables = []string{"timeline", "workload", "sites", "distances", "first_leader", "priorities"}
 
 func usesVariable(root *yaml.Node, name string) bool {
 	return slices.ContainsFunc(keysWithVariables, func(key string) bool {
@@ -78,7 +78,7 @@ func mentions(n *yaml.Node, value string) bool {
 	return n.Value == value || slices.ContainsFunc(n.Content, func(c *yaml.Node) bool { return mentions(c, value) })
 }
 
-// timelines gives each cell its workload, its first leader, its distances and its timeline.
+// timelines gives each cell its workload, its first leader, its distances, its priorities and its timeline.
 func (p *parser) timelines(root *yaml.Node) {
 	_, workload := entry(root, "workload")
 	_, matrix := entry(root, "matrix")
@@ -98,6 +98,7 @@ func (p *parser) timelines(root *yaml.Node) {
 			continue // The steps may refer to the invalid sites.
 		}
 		c.Distances = topology.Distances
+		c.Priorities = p.priorities(root, c, topology)
 
 		preset := c.Value("fault")
 		for _, step := range stepsOf(presets()[preset]) {

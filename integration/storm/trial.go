@@ -38,6 +38,7 @@ func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 		Loss:         c.float("loss"),
 		Distances:    c.Distances,
 		FirstLeader:  c.FirstLeader,
+		Priorities:   c.Priorities,
 		Heartbeat:    heartbeat,
 		Election:     timeout,
 		SuspectAfter: c.time("suspect_after"),

@@ -1,0 +1,71 @@
+package storm
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	yaml "go.yaml.in/yaml/v3"
+
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/internal/core/placement"
+)
+
+// priorities returns the leader priority of each member of a cell, or nil if the scenario sets none. Stock etcd
+// has no priorities, but its cells are checked too.
+func (p *parser) priorities(root *yaml.Node, c *Cell, topology *timeline.Topology) []int {
+	all := make([]int, topology.Members)
+	listed := make([]bool, topology.Members)
+
+	p.readEntries(root, "priorities", c, func(group, value string) error {
+		priority, err := strconv.Atoi(canonical(value))
+		if err != nil || priority < placement.MinPriority || priority > placement.MaxPriority {
+			return fmt.Errorf("%q: use an integer from %d to %d", value, placement.MinPriority, placement.MaxPriority)
+		}
+
+		for name := range strings.SplitSeq(string(topology.Resolve(timeline.Target(group))), "+") {
+			member, err := timeline.ParseMember(strings.TrimSpace(name), topology.Members)
+			if err != nil {
+				return err
+			}
+			if listed[member] {
+				return fmt.Errorf("%s has two priorities: remove one", timeline.MemberName(member))
+			}
+			listed[member] = true
+			all[member] = priority
+		}
+		return nil
+	})
+
+	if transportOf(c.Value("transport")).Stock || !slices.Contains(listed, true) {
+		return nil
+	}
+	return all
+}
+
+// describePriorities lists the priorities of the members, like "m1=10 m2=0".
+func describePriorities(priorities []int) string {
+	var words []string
+	for member, priority := range priorities {
+		words = append(words, fmt.Sprintf("%s=%d", timeline.MemberName(member), priority))
+	}
+	return strings.Join(words, " ")
+}
+
+// writeLauncher writes a script to dir that executes the server with the priority of the member that its
+// arguments name, and returns its path. A trial gives all its members the same flags.
+func writeLauncher(dir, server string, priorities []int) (string, error) {
+	var script strings.Builder
+	script.WriteString("#!/bin/sh\ncase \" $* \" in\n")
+	for member, priority := range priorities {
+		fmt.Fprintf(&script, "*' --name %s '*) set -- \"$@\" --dv-leader-priority=%d ;;\n",
+			timeline.MemberName(member), priority)
+	}
+	fmt.Fprintf(&script, "esac\nexec '%s' \"$@\"\n", strings.ReplaceAll(server, "'", `'\''`))
+
+	path := filepath.Join(dir, "etcd-dv")
+	return path, os.WriteFile(path, []byte(script.String()), 0o755)
+}
