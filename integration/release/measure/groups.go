@@ -58,13 +58,14 @@ var everything = scope{
 	},
 	{
 		name:  "simulated",
-		steps: []string{"storm", "nominees", "loss", "distance", "far-voter"},
+		steps: []string{"storm", "nominees", "loss", "distance", "far-voter", "placement"},
 		pages: map[string][]string{performancePage: {"storm", "rounds", "loss"}},
 		plots: map[string]string{
-			roundsPlot:   "storm",
-			lossPlot:     "loss",
-			distancePlot: "distance",
-			farVoterPlot: "far-voter",
+			roundsPlot:    "storm",
+			lossPlot:      "loss",
+			distancePlot:  "distance",
+			farVoterPlot:  "far-voter",
+			placementPlot: "placement",
 		},
 	},
 }

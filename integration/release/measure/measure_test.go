@@ -86,10 +86,11 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 		}
 	}
 	for path, want := range map[string]string{
-		roundsPlot:   "plot of storm",
-		lossPlot:     "plot of loss",
-		distancePlot: "plot of distance",
-		farVoterPlot: "plot of far-voter",
+		roundsPlot:    "plot of storm",
+		lossPlot:      "plot of loss",
+		distancePlot:  "plot of distance",
+		farVoterPlot:  "plot of far-voter",
+		placementPlot: "plot of placement",
 	} {
 		if got := read(t, path); got != want {
 			t.Errorf("%s = %q, want %q", path, got, want)

@@ -19,11 +19,12 @@ const (
 	performancePage = "docs/operators/performance.md"
 	libraryPage     = "docs/library/README.md"
 
-	failoverPlot = "docs/images/failover.svg"
-	roundsPlot   = "docs/images/rounds.svg"
-	lossPlot     = "docs/images/rounds-under-loss.svg"
-	distancePlot = "docs/images/distance.svg"
-	farVoterPlot = "docs/images/far-voter.svg"
+	failoverPlot  = "docs/images/failover.svg"
+	roundsPlot    = "docs/images/rounds.svg"
+	lossPlot      = "docs/images/rounds-under-loss.svg"
+	distancePlot  = "docs/images/distance.svg"
+	farVoterPlot  = "docs/images/far-voter.svg"
+	placementPlot = "docs/images/placement.svg"
 	// longestBar is the width in pixels of the longest bar of failoverPlot.
 	longestBar = 440
 )

@@ -96,6 +96,11 @@ var steps = []step{
 			"--metric=unavailable", "--over=far", "--where=kind=crash", "--title=Failover with a distant minority",
 		},
 	},
+	{
+		name: "placement",
+		args: "storm integration/storm/scenarios/placement.yaml",
+		plot: []string{"--metric=latency", "--over=far", "--title=Writes after a distant member was elected"},
+	},
 }
 
 func (s step) simulated() bool { return strings.HasPrefix(s.args, "storm ") }
