@@ -147,6 +147,7 @@ func (l *lab) place(_ int, dir string) (cluster.Placement, error) {
 	d := &disk{MemoryDisk: memory}
 	l.hosts[i].disk = d
 	p, err := l.network.Placement(i, dir)
+	p.Command = append(p.Command, l.test.priorityCommand(i)...)
 	if l.test.needs(nemesis.SyncGates) {
 		p.Prepare = d.Intercept
 	}

@@ -96,7 +96,8 @@ func (t *Test) sameAs(o *Test) bool {
 	// The command of a scenario only names a file, which may have changed.
 	sameCluster := t.Transport == o.Transport && t.Members == o.Members && t.TimeLimit == o.TimeLimit
 	sameFaults := reflect.DeepEqual(t.Schedule, o.Schedule) && reflect.DeepEqual(t.Scenario, o.Scenario)
-	return t.Command() == o.Command() && sameCluster && sameFaults && sameBinaries
+	samePriorities := slices.Equal(t.Priorities, o.Priorities)
+	return t.Command() == o.Command() && sameCluster && samePriorities && sameFaults && sameBinaries
 }
 
 // ReadTest reads and validates the description of the test in dir.

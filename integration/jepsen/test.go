@@ -41,6 +41,9 @@ type Test struct {
 	Interval time.Duration `json:"nemesis_interval"`
 	// Flags holds the user's flags for the members. Only those that run etcd-dv get the --dv-* flags.
 	Flags Flags `json:"flags,omitempty"`
+	// Priorities holds the leader priority of the member on each host, from the first on. The default is 0. A member
+	// that replaces another inherits its priority, and stock etcd ignores it.
+	Priorities []int `json:"priorities,omitempty"`
 	// ComparedWith holds flags that no member gets. A test of stock etcd uses the clients and the
 	// certificates that they require, so that it is comparable with the test of etcd-dv.
 	ComparedWith Flags `json:"compared_with,omitempty"`
@@ -126,7 +129,7 @@ func (t *Test) Validate() error {
 		errs = append(errs, t.validateInterval())
 	}
 	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure the effect of faults: specify a --nemesis")
-	errs = append(errs, t.validateFlags())
+	errs = append(errs, t.validateFlags(), t.validatePriorities())
 	for _, f := range t.Schedule {
 		add(!f.validFor(t), "the schedule contains the fault %q, which is invalid for this test", f.Name())
 	}
@@ -214,6 +217,9 @@ func (t *Test) Command() string {
 		t.clusterArgs(), strings.Join(t.Workloads, ","), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
 	if t.Serializable {
 		command += " --serializable"
+	}
+	if len(t.Priorities) > 0 && t.Scenario == nil {
+		command += " --priorities=" + t.formatPriorities()
 	}
 	if t.Availability {
 		command += " --availability"

@@ -131,6 +131,7 @@ code. It is 64 for a wrong command line, and 130 after Ctrl-C.`,
 	f.BoolVar(&o.assert, "assert", false,
 		"fail if etcd-dv is less available than stock etcd; implies --availability and --transport dv,stock")
 	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes, from 3 to 9")
+	f.IntSliceVar(&o.test.Priorities, "priorities", nil, "leader priorities of the first members, like 10,0,-10 (default: 0 for each)")
 	f.BoolVar(&o.resume, "resume", false, "skip tests that the store already has with the same flags, seed and binaries")
 	f.StringVar(&o.table, "table", "", "file to which to write the summary table")
 	addExistingFlags(f, &o.existing)

@@ -17,7 +17,7 @@ import (
 
 // existingConflicts lists the flags that cannot be combined with --endpoints.
 var existingConflicts = []conflict{
-	{flags: "transport members dv stock", remedy: "the cluster determines that, so omit it"},
+	{flags: "transport members priorities dv stock", remedy: "the cluster determines that, so omit it"},
 	{flags: "assert availability parallel", remedy: "it needs clusters that the tool starts, so omit it"},
 	{flags: "test-count resume", remedy: "run the command once for each test"},
 }

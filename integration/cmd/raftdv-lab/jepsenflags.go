@@ -77,6 +77,10 @@ func setMemberFlags(tests []*jepsen.Test, flags jepsen.Flags) error {
 		return fmt.Errorf("%v would have no effect, because only stock etcd runs: test the transport dv too", dv)
 	}
 
+	if len(tests[0].Priorities) > 0 && !slices.ContainsFunc(tests, (*jepsen.Test).RunsDV) {
+		return errors.New("--priorities would have no effect, because only stock etcd runs: test the transport dv too")
+	}
+
 	for _, t := range tests {
 		t.SetFlags(flags)
 		if err := t.Validate(); err != nil {

@@ -35,6 +35,7 @@ func checkConflicts(cmd *cobra.Command, with string, conflicts []conflict) error
 var scenarioConflicts = []conflict{
 	{flags: "nemesis nemesis-interval", remedy: "put the faults into the file's timeline"},
 	{flags: "transport members", remedy: "set it in the file's matrix, and select cells with --where"},
+	{flags: "priorities", remedy: "set the file's priorities"},
 	{flags: "time-limit", remedy: "set the file's duration"},
 	{flags: "assert availability", remedy: "it needs one fault at a time, so use --nemesis"},
 	{flags: "parallel", remedy: "cells run one at a time, so omit it"},
@@ -126,6 +127,7 @@ func (o *jepsenOptions) testOfCell(spec *storm.Spec, cell *storm.Cell, swept []s
 	t := o.test
 	t.Nemeses = nil
 	t.Members = cfg.Members
+	t.Priorities = cell.Priorities
 	t.TimeLimit = cfg.Duration
 	t.Transport = jepsen.DV
 	if cfg.System == clusterbench.Stock {

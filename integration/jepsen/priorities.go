@@ -1,0 +1,50 @@
+package jepsen
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/raftdv/dv/internal/core/placement"
+)
+
+func (t *Test) validatePriorities() error {
+	if len(t.Priorities) == 0 {
+		return nil
+	}
+
+	var errs []error
+	if len(t.Priorities) > t.Members {
+		errs = append(errs, fmt.Errorf("--priorities=%s has more values than the %d members: remove some",
+			t.formatPriorities(), t.Members))
+	}
+	for _, p := range t.Priorities {
+		if p < placement.MinPriority || p > placement.MaxPriority {
+			errs = append(errs, fmt.Errorf("invalid priority %d: use %d to %d",
+				p, placement.MinPriority, placement.MaxPriority))
+		}
+	}
+	if _, ok := t.ChosenFlags()["dv-leader-priority"]; ok {
+		errs = append(errs, errors.New("--dv-leader-priority conflicts with the members' own priorities: remove it"))
+	}
+	return errors.Join(errs...)
+}
+
+// formatPriorities returns the value of --priorities.
+func (t *Test) formatPriorities() string {
+	var words []string
+	for _, p := range t.Priorities {
+		words = append(words, strconv.Itoa(p))
+	}
+	return strings.Join(words, ",")
+}
+
+// priorityCommand returns the wrapper that gives the member on a host its priority, or nil. It sets a variable
+// because the member may be swapped for stock etcd, which would refuse the flag.
+func (t *Test) priorityCommand(host int) []string {
+	if host >= len(t.Priorities) || !t.RunsDV() {
+		return nil
+	}
+	return []string{"env", fmt.Sprintf("ETCD_DV_LEADER_PRIORITY=%d", t.Priorities[host])}
+}
