@@ -76,11 +76,11 @@ func lieAboutFigures(cfg *Config) {
 	}
 }
 
-// handBack makes the liar give away each leadership that it gets. Nothing can bound the transfers that a liar
-// makes itself, so E8 concerns only those that it obtains from the other members.
+// handBack makes the Byzantine member give away each leadership that it gets. Nothing can bound the transfers that
+// it makes itself, so E8 concerns only those that it obtains from the other members.
 func handBack(t *testing.T, c *cluster) {
-	if liar := c.members[0]; c.leader() == liar {
-		liar.node.requestTransfer(c.members[1+c.report.PlacementTransfers%2], false)
+	if m := c.members[0]; c.leader() == m {
+		m.node.requestTransfer(c.members[1+c.report.PlacementTransfers%2], false)
 	}
 	c.pass(t, time.Second)
 }
