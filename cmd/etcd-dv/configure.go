@@ -18,7 +18,7 @@ import (
 func configure(cl commandLine) error {
 	s, err := settings(cl)
 	s.DropTransferRequests()
-	s.PlaceLeader = true
+	s.PlaceLeader()
 
 	// Configure is called even after an error, so that the operator sees all problems at once.
 	return errors.Join(err, etcdhook.Configure(s))

@@ -74,7 +74,7 @@ func TestEmbeddedFollowerCanTakeLeadership(t *testing.T) {
 	}
 }
 
-func TestCommandDropsTransferRequests(t *testing.T) {
+func TestCommandDropsTransferRequestsAndPlacesTheLeader(t *testing.T) {
 	restoreSettings(t)
 	if err := configure(parse([]string{"etcd-dv"})); err != nil {
 		t.Fatal(err)
@@ -82,6 +82,7 @@ func TestCommandDropsTransferRequests(t *testing.T) {
 
 	want := etcdhook.Current()
 	want.DropTransferRequests()
+	want.PlaceLeader()
 	if got := etcdhook.Current(); !reflect.DeepEqual(got, want) {
 		t.Errorf("the settings are %+v, want %+v", got, want)
 	}

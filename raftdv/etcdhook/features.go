@@ -60,7 +60,7 @@ func (s Settings) engineOptions() engine.Options {
 	o.EarlyCommit = o.EarlyCommit && s.Uses(EarlyCommit)
 	o.DataCheck = o.DataCheck && s.Uses(DataCheck)
 	o.LeaderTransfer = o.LeaderTransfer && s.Uses(LeaderTransfer)
-	o.Placement = o.LeaderTransfer && s.PlaceLeader
+	o.Placement = o.LeaderTransfer && s.placeLeader
 	o.LeaderPriority = s.LeaderPriority
 	o.RollbackDetection = o.RollbackDetection && s.Uses(RollbackDetection)
 

@@ -53,6 +53,7 @@ func optionsInEffect(t *testing.T, flags ...string) engine.Options {
 	t.Helper()
 
 	var s Settings
+	s.PlaceLeader() // as the etcd-dv command does
 	fs := flag.NewFlagSet("", flag.ContinueOnError)
 	s.AddFlags(fs)
 	if err := fs.Parse(flags); err != nil {
@@ -78,6 +79,22 @@ func TestMemberWithoutFlagsRunsTheDefaultsOfTheSimulator(t *testing.T) {
 	}
 }
 
+func TestEmbeddedServerPlacesItsLeaderOnlyOnRequest(t *testing.T) {
+	s := Settings{LeaderPriority: 1}
+	if err := s.Validate(); s.withDefaults().engineOptions().Placement || err == nil {
+		t.Errorf("placement is on, or a priority is silently ignored: %v", err)
+	}
+
+	s.PlaceLeader()
+	if err := s.Validate(); err != nil {
+		t.Error(err)
+	}
+	s.LeaderPriority = -101
+	if err := s.Validate(); err == nil || !strings.Contains(err.Error(), "use -100 to 100") {
+		t.Errorf("got %v, want the range of priorities", err)
+	}
+}
+
 func TestEachFlagChangesOnlyItsOwnOption(t *testing.T) {
 	departures := map[string]func(*engine.Options){
 		"--dv-disable=relays":             func(o *engine.Options) { o.Relays = false },
@@ -86,7 +103,8 @@ func TestEachFlagChangesOnlyItsOwnOption(t *testing.T) {
 		"--dv-disable=early-commit":       func(o *engine.Options) { o.EarlyCommit = false },
 		"--dv-disable=apply-ahead":        func(*engine.Options) {},
 		"--dv-disable=data-check":         func(o *engine.Options) { o.DataCheck = false },
-		"--dv-disable=leader-transfer":    func(o *engine.Options) { o.LeaderTransfer = false },
+		"--dv-disable=leader-transfer":    func(o *engine.Options) { o.LeaderTransfer, o.Placement = false, false },
+		"--dv-leader-priority=5":          func(o *engine.Options) { o.LeaderPriority = 5 },
 		"--dv-disable=rollback-detection": func(o *engine.Options) { o.RollbackDetection = false },
 		"--dv-elections=off":              func(o *engine.Options) { o.Elections = election.Off },
 		"--dv-audit=off":                  func(o *engine.Options) { o.Audit = false },

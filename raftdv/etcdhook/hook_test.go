@@ -182,7 +182,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		EarlyCommit: true, EarlyAnswers: true, ConfirmLeader: true, Audit: true, EvidenceDir: "d/member/dv-evidence",
 		HoldsConfChanges: true, IgnoreRollbacks: true, Registerer: prometheus.DefaultRegisterer,
 
-		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered,
+		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered, LeaderPriority: -7,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -209,6 +209,7 @@ func TestTransferRequestsAreDroppedOnlyOnRequest(t *testing.T) {
 // Settings that pass Validate must not be rejected when the server starts.
 func TestValidSettingsYieldValidTransportConfig(t *testing.T) {
 	for _, s := range []Settings{{}, allSettings, {Mode: ModeRequire}, {Fabrics: []string{"stream"}}, {ControlTimeout: minControlTimeout}} {
+		s.PlaceLeader()
 		if err := s.Validate(); err != nil {
 			t.Fatal(err)
 		}

@@ -100,10 +100,8 @@ type Settings struct {
 	// SuspectAfter is the minimum time that the leader must be silent before it is suspected. The
 	// default is 50ms, or etcd's election timeout if that exceeds 1s.
 	SuspectAfter time.Duration
-	// PlaceLeader makes a leader hand over to a healthy voter that has a higher LeaderPriority, or that has been
-	// clearly nearer to a majority for a minute. It takes effect while all voters set it, as the etcd-dv command does.
-	PlaceLeader bool
-	// LeaderPriority is this member's preference as the leader, from -100 to 100. It requires PlaceLeader.
+	// LeaderPriority is this member's preference as the leader, from -100 to 100. It requires
+	// [Settings.PlaceLeader].
 	LeaderPriority int
 	// Delivery is "direct" or "ordered", which delivers appends, vote requests and leadership
 	// transfers in one global order. The default is "direct".
@@ -127,9 +125,15 @@ type Settings struct {
 	// peerListeners holds the host:port of each TCP listener for peers. If it is nil, the advertised
 	// peer URLs are used.
 	peerListeners []string
-	// dropTransferRequests is set by DropTransferRequests.
+	// These fields are set by the methods of the same names.
 	dropTransferRequests bool
+	placeLeader          bool
 }
+
+// PlaceLeader makes a leader hand over to a healthy voter that has a higher LeaderPriority, or that has been clearly
+// nearer to a majority for a minute. It takes effect while all voters have called it, as the etcd-dv command does.
+// Do not call it if the program chooses the leader itself.
+func (s *Settings) PlaceLeader() { s.placeLeader = true }
 
 // DropTransferRequests makes a leader ignore its peers' requests to transfer leadership, and count each against its
 // sender. A faulty peer could otherwise depose the leader with them. Call it only if no member calls
@@ -233,9 +237,9 @@ func (s Settings) validLeaderPriority() error {
 	case s.LeaderPriority < placement.MinPriority || s.LeaderPriority > placement.MaxPriority:
 		return fmt.Errorf("dv-leader-priority=%d is out of range: use %d to %d",
 			s.LeaderPriority, placement.MinPriority, placement.MaxPriority)
-	case s.LeaderPriority != 0 && !s.PlaceLeader:
+	case s.LeaderPriority != 0 && !s.placeLeader:
 		return errors.New("dv-leader-priority is set, but this program does not place its leader: " +
-			"drop the setting, or set Settings.PlaceLeader")
+			"drop the setting, or call Settings.PlaceLeader")
 	}
 	return nil
 }
