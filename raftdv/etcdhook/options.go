@@ -10,11 +10,8 @@ import (
 	"strings"
 	"time"
 
-	yaml "go.yaml.in/yaml/v2"
-
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/etcd/environ"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -23,10 +20,6 @@ const (
 	flagPrefix = "dv-"
 	// numberArg is the argument of the numeric options.
 	numberArg = "number"
-	// fileKey is the top-level key of the configuration file.
-	fileKey = "dv"
-	// listenKey is etcd's configuration key for the peer listeners.
-	listenKey = "listen-peer-urls"
 )
 
 // An option describes one setting. name is its key in the configuration file. The flag is --dv-name
@@ -292,93 +285,4 @@ func (s *Settings) setBy(key func(option) string, name, value string) error {
 		known = append(known, key(o))
 	}
 	return fmt.Errorf("%s is unknown: use any of %s", name, strings.Join(known, ", "))
-}
-
-// FromConfigFile reads the top-level "dv" map of etcd's configuration file. An unknown or repeated
-// key is an error, and the returned error lists all problems. Of etcd's own keys, only
-// listen-peer-urls is read.
-func FromConfigFile(text []byte) (Settings, error) {
-	var s Settings
-
-	// Unlike a map, a MapSlice keeps repeated keys.
-	var file yaml.MapSlice
-	if err := yaml.Unmarshal(text, &file); err != nil {
-		return s, fmt.Errorf("parse: %w", err)
-	}
-
-	var errs faults.List
-	seen := map[string]bool{}
-	for _, top := range file {
-		if urls, ok := top.Value.(string); ok && top.Key == listenKey && urls != "" {
-			s.SetPeerListener(urls)
-		}
-
-		// etcd ignores unknown keys, so a setting in the wrong place would go unnoticed.
-		if key, ok := top.Key.(string); ok && strings.HasPrefix(key, flagPrefix) {
-			errs = append(errs, fmt.Errorf("%s is a flag, not a key of the file: write it as %s in the map %s",
-				key, strings.TrimPrefix(key, flagPrefix), fileKey))
-		}
-
-		if top.Key != fileKey || top.Value == nil {
-			continue
-		}
-
-		settings, ok := top.Value.(yaml.MapSlice)
-		errs.Require(ok, "%s: is %T: write a map of settings", fileKey, top.Value)
-		for _, item := range settings {
-			errs = append(errs, s.setFromFile(item, seen))
-		}
-	}
-	return s, errors.Join(errs...)
-}
-
-func (s *Settings) setFromFile(item yaml.MapItem, seen map[string]bool) error {
-	name, ok := item.Key.(string)
-	if !ok {
-		return fmt.Errorf("%s: key %v is not a string", fileKey, item.Key)
-	}
-
-	full := fileKey + "." + name
-	if seen[name] {
-		return fmt.Errorf("%s is given twice: keep one", full)
-	}
-	seen[name] = true
-
-	value, err := scalar(name, item.Value)
-	// Ignore the error for an unknown option name here, because setBy reports it.
-	if err != nil && slices.ContainsFunc(options, func(o option) bool { return o.name == name }) {
-		return fmt.Errorf("%s: %w", full, err)
-	}
-	return s.setBy(func(o option) string { return fileKey + "." + o.name }, full, value)
-}
-
-// scalar converts a YAML value to the equivalent flag value. YAML parses an unquoted off as false
-// and an unquoted on as true.
-func scalar(name string, v any) (string, error) {
-	switch v := v.(type) {
-	case string:
-		return v, nil
-	case int:
-		if slices.ContainsFunc(options, func(o option) bool { return o.name == name && o.arg == numberArg }) {
-			return strconv.Itoa(v), nil
-		}
-	case bool:
-		switch {
-		case !v:
-			return string(ModeOff), nil
-		case slices.ContainsFunc(options, func(o option) bool { return o.name == name && o.acceptsOn() }):
-			return string(SwitchOn), nil
-		}
-	case []any:
-		var parts []string
-		for _, e := range v {
-			text, ok := e.(string)
-			if !ok {
-				return "", fmt.Errorf("list element %v is not a string: put it in quotes", e)
-			}
-			parts = append(parts, text)
-		}
-		return strings.Join(parts, ","), nil
-	}
-	return "", fmt.Errorf("value %v has type %T: use a string (durations with their unit, like 1s)", v, v)
 }

@@ -28,6 +28,7 @@ var allSettings = Settings{
 	Audit:          SwitchOn,
 	Priority:       3,
 	SuspectAfter:   200 * time.Millisecond,
+	LeaderPriority: -7,
 	RevisionIndex:  SwitchOn,
 	EarlyAnswers:   SwitchOn,
 }
@@ -47,6 +48,7 @@ var allSettingsByName = map[string]string{
 	"audit":           "on",
 	"priority":        "3",
 	"suspect-after":   "200ms",
+	"leader-priority": "-7",
 	"revision-index":  "on",
 	"early-answers":   "on",
 }
@@ -143,6 +145,7 @@ dv:
   listen-udp: 127.0.0.1:1
   advertise-udp: "127.0.0.1:2"
   priority: 3
+  leader-priority: -7
   suspect-after: 200ms
   elections: observe
   delivery: ordered
@@ -157,7 +160,13 @@ dv:
 		"elections off":               {"dv:\n  elections: off\n", Settings{Elections: ElectionsOff}},
 		"list as text":                {"dv:\n  fabrics: stream,udp\n", Settings{Fabrics: []string{"stream", "udp"}}},
 		"etcd's keys are not checked": {"name: a\nname: b\nno-such-setting: 1\n", Settings{}},
-		"nested dv key is ignored":    {"peer-transport-security:\n  dv:\n    mood: x\n", Settings{}},
+		"flat, as in k3s": {
+			"dv-suspect-after: 50ms\ndv-control-timeout: 2s\ndv-leader-priority: -1\ndv-audit: \"off\"\n",
+			Settings{SuspectAfter: 50 * time.Millisecond, ControlTimeout: 2 * time.Second, LeaderPriority: -1, Audit: SwitchOff},
+		},
+		"capitals":               {"DV:\n  Mode: off\nDV-Drain: on\n", Settings{Mode: ModeOff, Drain: SwitchOn}},
+		"saved on Windows":       {"\ufeffdv:\r\n    mode: require\r\n", Settings{Mode: ModeRequire}},
+		"another program's keys": {"mode: x\ndvd: y\n", Settings{}},
 		"listener": {
 			"listen-peer-urls: http://10.0.0.1:2380,http://127.0.0.1:2380\n",
 			Settings{peerListeners: []string{"10.0.0.1:2380", "127.0.0.1:2380"}},
@@ -182,19 +191,27 @@ func TestFromConfigFileRejectsInvalidKeysAndValues(t *testing.T) {
 			"dv:\n  mood: x\n  fabric: udp\n",
 			[]string{"dv.mood is unknown: use any of dv.mode, dv.disable", "dv.fabric is unknown"},
 		},
-		"twice":    {"dv:\n  mode: off\n  mode: auto\n", []string{"dv.mode is given twice"}},
-		"two maps": {"dv:\n  mode: off\ndv:\n  mode: auto\n", []string{"dv.mode is given twice"}},
-		"no map":   {"dv: auto\n", []string{"dv: is string: write a map"}},
-		"a list":   {"dv: [mode]\n", []string{"write a map"}},
-		"number": {
-			"dv:\n  control-timeout: 1000000000\n",
-			[]string{"dv.control-timeout", "durations with their unit, like 1s"},
+		"twice":               {"dv:\n  mode: off\n  mode: auto\n", []string{"dv.mode is given twice"}},
+		"two maps":            {"dv:\n  mode: off\ndv:\n  mode: auto\n", []string{"dv.mode is given twice"}},
+		"no map":              {"dv: auto\n", []string{"dv: is string: write a map"}},
+		"a list":              {"dv: [mode]\n", []string{"write a map"}},
+		"flat and in the map": {"dv-mode: off\ndv:\n  mode: auto\n", []string{"dv.mode is given twice"}},
+		"unknown flat key":    {"dv-mood: x\n", []string{"dv-mood is unknown: use any of dv-mode, dv-disable"}},
+		"not indented":        {"dv:\nsuspect-after: 1s\n", []string{"suspect-after is not in the map dv: indent it"}},
+		"indented too far": {
+			"peer-transport-security:\n  dv:\n    mode: off\n  dv-audit: off\n",
+			[]string{"dv is in the map peer-transport-security: remove its indentation", "dv-audit is in the map"},
 		},
+		"other spellings": {
+			"--dv-mode: off\ndv_audit: off\ndv.drain: on\nETCD_DV_MODE: off\n",
+			[]string{"--dv-mode is no key", "dv_audit is no key", "dv.drain is no key", "etcd_dv_mode is no key"},
+		},
+		"number":          {"dv:\n  control-timeout: 1000000000\n", []string{"dv.control-timeout", "durations with their unit, like 1s"}},
 		"no number":       {"dv:\n  priority: high\n", []string{`dv.priority: "high" is not an integer`}},
 		"nothing":         {"dv:\n  mode:\n", []string{"dv.mode", "use a string"}},
 		"true":            {"dv:\n  mode: yes\n", []string{"dv.mode"}},
 		"list of numbers": {"dv:\n  fabrics: [1]\n", []string{"dv.fabrics: list element 1 is not a string"}},
-		"number as key":   {"dv:\n  1: x\n", []string{"key 1 is not a string"}},
+		"number as key":   {"dv:\n  1: x\n", []string{"dv.1 is unknown"}},
 		"broken":          {"dv: {", []string{"parse"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -236,16 +253,5 @@ func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 				t.Errorf("FromEnviron() = %v, want ignored = %v", err, ignored)
 			}
 		})
-	}
-}
-
-func TestConfigFileErrorNamesMisplacedOrUnknownKey(t *testing.T) {
-	for text, want := range map[string]string{
-		"dv-audit: strict":      "write it as audit in the map dv",
-		"dv: {no-such-key: on}": "dv.no-such-key is unknown",
-	} {
-		if _, err := FromConfigFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want %q", text, err, want)
-		}
 	}
 }
