@@ -2,6 +2,7 @@ package sidecar
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -13,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"sigs.k8s.io/yaml"
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -112,12 +113,18 @@ func (s Settings) set(name, value string) {
 	}
 }
 
+// readYAML uses the parser of etcd and Kubernetes, for which yes and on are true.
 func readYAML(path string, v any) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	if err := yaml.Unmarshal(text, v); err != nil {
+
+	keepNumbers := func(d *json.Decoder) *json.Decoder {
+		d.UseNumber()
+		return d
+	}
+	if err := yaml.Unmarshal(text, v, keepNumbers); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil
@@ -131,28 +138,35 @@ func fromConfig(path string) (Settings, error) {
 	}
 
 	s := Settings{}
-	flagPrefixes := map[string]string{"": "", "client-transport-security": "", "peer-transport-security": "peer-"}
-	for section, prefix := range flagPrefixes {
-		values, _ := file[section].(map[string]any)
-		if section == "" {
-			values = file
-		}
-
-		for name, value := range values {
-			if strings.HasPrefix(name, "allowed-") {
-				// For example, the flag for allowed-cn is --peer-cert-allowed-cn.
-				name = "cert-" + name
-			}
-			if list, ok := value.([]any); ok {
-				value = strings.ReplaceAll(strings.TrimSpace(fmt.Sprintln(list...)), " ", ",")
-			}
-			if value != nil {
-				s.set(prefix+name, fmt.Sprint(value))
-			}
-		}
-	}
+	s.setFromFile("", file)
 	return s, nil
 }
+
+// setFromFile sets the flags for a map of the file, whose names begin with prefix. etcd ignores the case of keys.
+func (s Settings) setFromFile(prefix string, values map[string]any) {
+	for name, value := range values {
+		name = strings.ToLower(name)
+		if strings.HasPrefix(name, "allowed-") {
+			// For example, the flag for allowed-cn is --peer-cert-allowed-cn.
+			name = "cert-" + name
+		}
+
+		switch value := value.(type) {
+		case nil:
+		case map[string]any:
+			if prefix, ok := sectionPrefixes[name]; ok {
+				s.setFromFile(prefix, value)
+			}
+		case []any:
+			s.set(prefix+name, strings.ReplaceAll(strings.TrimSpace(fmt.Sprintln(value...)), " ", ","))
+		default:
+			s.set(prefix+name, fmt.Sprint(value))
+		}
+	}
+}
+
+// sectionPrefixes holds the prefix of the flags that each map of the file stands for.
+var sectionPrefixes = map[string]string{"client-transport-security": "", "peer-transport-security": "peer-"}
 
 // FromManifest reads the settings from the static pod manifest of kubeadm or RKE2. If the manifest
 // refers to a configuration file, that file must be visible at the same path.

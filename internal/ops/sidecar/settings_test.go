@@ -2,6 +2,8 @@ package sidecar
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -49,6 +51,25 @@ func TestEtcdSettingsAreReadFromFlagsEnvironmentAndManifests(t *testing.T) {
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s:\ngot  %s\nwant %s", name, got, c.want)
+		}
+	}
+}
+
+func TestConfigFileMeansWhatItMeansToEtcd(t *testing.T) {
+	const rest = "\nelection-timeout: 2000000\n"
+	for _, text := range []string{
+		"peer-transport-security:\n  client-cert-auth: yes" + rest,
+		"peer-transport-security: {client-cert-auth: On}" + rest,
+		"\ufeffPeer-Transport-Security:\r\n    Client-Cert-Auth: true\r" + rest,
+	} {
+		path := filepath.Join(t.TempDir(), "etcd.yaml")
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		s, err := fromConfig(path)
+		if err != nil || !s.enabled("peer-client-cert-auth") || s.get("election-timeout") != "2000000" {
+			t.Errorf("%q: got %v, %v", text, s, err)
 		}
 	}
 }
