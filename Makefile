@@ -169,6 +169,7 @@ BINDIR  ?= $(PREFIX)/bin
 UNITDIR ?= $(PREFIX)/lib/systemd/system
 DOCDIR  ?= $(PREFIX)/share/doc/raftdv
 
+ALERTS  := integration/grafana/dashboards/alerts.yaml
 UNITS   := integration/deploy/systemd
 DROPINS := etcd-dv.service.d/rdma.conf
 
@@ -178,14 +179,14 @@ install-unit = sed 's|/usr/local/bin/|$(BINDIR)/|' $(UNITS)/$1 | install -D -m 6
 install: ## Install what make build produced (PREFIX=/usr/local DESTDIR=...)
 	@[ -x $(BIN)/etcd-dv -a -x $(BIN)/raftdv ] || { echo "nothing to install: run make build first" >&2; exit 1; }
 	install -D -m 755 -t "$(DESTDIR)$(BINDIR)" $(BIN)/etcd-dv $(BIN)/raftdv $(wildcard $(BIN)/etcd-dv-verbs)
-	install -D -m 644 -t "$(DESTDIR)$(DOCDIR)" LICENSE $(UNITS)/etcd-dv.default
+	install -D -m 644 -t "$(DESTDIR)$(DOCDIR)" LICENSE $(UNITS)/etcd-dv.default $(ALERTS)
 	[ ! -d $(BIN)/THIRD-PARTY ] || cp -R $(BIN)/THIRD-PARTY "$(DESTDIR)$(DOCDIR)/"
 	$(call install-unit,etcd-dv.service,$(UNITDIR))
 	for file in $(DROPINS); do $(call install-unit,$$file,$(DOCDIR)); done
 
 uninstall: ## Remove the installed files, but not settings or data
 	rm -f "$(DESTDIR)$(BINDIR)"/{etcd-dv,etcd-dv-verbs,raftdv} "$(DESTDIR)$(UNITDIR)/etcd-dv.service"
-	rm -rf "$(DESTDIR)$(DOCDIR)"/{LICENSE,THIRD-PARTY,etcd-dv.default,etcd-dv.service.d}
+	rm -rf "$(DESTDIR)$(DOCDIR)"/{LICENSE,THIRD-PARTY,alerts.yaml,etcd-dv.default,etcd-dv.service.d}
 	[ ! -d "$(DESTDIR)$(DOCDIR)" ] || rmdir --ignore-fail-on-non-empty "$(DESTDIR)$(DOCDIR)"
 
 # The commands whose licenses make notices collects. The integration module can resolve all of them.

@@ -71,6 +71,7 @@ func TestInstallAndUninstall(t *testing.T) {
 			"/usr/local/bin/etcd-dv": 0o755, "/usr/local/bin/raftdv": 0o755, "/usr/local/lib/systemd/system/etcd-dv.service": 0o644,
 			"/usr/local/share/doc/raftdv/LICENSE":                     0o644,
 			"/usr/local/share/doc/raftdv/THIRD-PARTY/go/LICENSE":      0o644,
+			"/usr/local/share/doc/raftdv/alerts.yaml":                 0o644,
 			"/usr/local/share/doc/raftdv/etcd-dv.default":             0o644,
 			"/usr/local/share/doc/raftdv/etcd-dv.service.d/rdma.conf": 0o644,
 		}},
@@ -81,6 +82,7 @@ func TestInstallAndUninstall(t *testing.T) {
 				"/usr/sbin/raftdv":                        0o755,
 				"/usr/lib/systemd/system/etcd-dv.service": 0o644,
 				"/usr/share/doc/raftdv/LICENSE":           0o644, "/usr/share/doc/raftdv/etcd-dv.default": 0o644,
+				"/usr/share/doc/raftdv/alerts.yaml":                 0o644,
 				"/usr/share/doc/raftdv/etcd-dv.service.d/rdma.conf": 0o644,
 			}},
 	} {
