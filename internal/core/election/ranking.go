@@ -32,10 +32,12 @@ func (a *Arbiter) Rank(id fabric.MemberID) placement.Rank {
 // SuccessorDue returns the time by which the transfer of leadership that a leader has announced must have
 // succeeded. It is in the past if there is none.
 func (a *Arbiter) SuccessorDue() time.Duration {
-	if a.leader.lastLeader == a.leader.successor {
-		return 0
+	l := a.leader
+	if l.lastLeader == l.successor {
+		// It has won, but the program learns of that only after a sync.
+		return min(l.successorUntil, l.adoptedAt+a.cfg.attemptTimeout()/2)
 	}
-	return a.leader.successorUntil
+	return l.successorUntil
 }
 
 // IsVoter reports whether a member is a voter.
