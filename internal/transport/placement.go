@@ -117,9 +117,12 @@ func (r *placementReporter) describe() *status.Placement {
 		}
 	}
 
-	if s.Abstainer != 0 || e.Arbiter().State().Mode != election.On {
+	if s.Abstainer != 0 {
 		s.Reason = status.LeaderIsNotPlaced
 		s.Successor = 0
+	}
+	if e.Arbiter().State().Mode != election.On {
+		s.Abstainer = 0 // The cause may be a stock voter.
 	}
 	return s
 }

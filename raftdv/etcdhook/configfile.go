@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	yaml "go.yaml.in/yaml/v2"
@@ -124,9 +123,9 @@ func (o option) fromYAML(v any) (string, error) {
 	switch v := v.(type) {
 	case string:
 		return v, nil
-	case int:
+	case int, float64:
 		if o.arg == numberArg {
-			return strconv.Itoa(v), nil
+			return fmt.Sprint(v), nil
 		}
 	case bool:
 		switch {

@@ -207,6 +207,7 @@ func TestFromConfigFileRejectsInvalidKeysAndValues(t *testing.T) {
 			[]string{"--dv-mode is no key", "dv_audit is no key", "dv.drain is no key", "etcd_dv_mode is no key"},
 		},
 		"number":          {"dv:\n  control-timeout: 1000000000\n", []string{"dv.control-timeout", "durations with their unit, like 1s"}},
+		"fraction":        {"dv-leader-priority: 1.5\n", []string{`dv-leader-priority: "1.5" is not an integer`}},
 		"no number":       {"dv:\n  priority: high\n", []string{`dv.priority: "high" is not an integer`}},
 		"nothing":         {"dv:\n  mode:\n", []string{"dv.mode", "use a string"}},
 		"true":            {"dv:\n  mode: yes\n", []string{"dv.mode"}},

@@ -318,7 +318,8 @@ func (s Settings) validUDPAddresses() error {
 func (s Settings) validPriority() error {
 	switch {
 	case s.Priority < 0 || s.Priority > udp.MaxPriority:
-		return fmt.Errorf("dv-priority=%d is out of range: use 0 to %d", s.Priority, udp.MaxPriority)
+		return fmt.Errorf("dv-priority=%d is out of range: use 0 to %d for the priority of packets, "+
+			"or dv-leader-priority to choose the leader", s.Priority, udp.MaxPriority)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func TestPreferredMemberTakesOverAtNoCostUnlessTheOperatorChoosesAnother(t *test
 	c := start(t, cluster.Config{Args: inheritanceArgs()})
 	s := c.beginSuccession()
 	favorite, other := s.followers[0], s.followers[1]
-	c.awaitReason(other, "no healthy voter is clearly nearer")
+	c.awaitReason(other, "no healthy voter of its priority is clearly nearer")
 
 	c.SetArgs(inheritanceArgs("--dv-leader-priority=1"))
 	favorite.Stop()
@@ -89,7 +89,7 @@ func TestLeaderStaysWhileAVoterWouldLoseWrites(t *testing.T) {
 		followers[i].Stop()
 		c.check(followers[i].Restart(c.ctx))
 	}
-	c.awaitReason(leader, followers[0].Name+" takes no part in placing the leader")
+	c.awaitReason(leader, followers[0].Name+" runs an earlier version, or has fast elections, retry")
 	if n := c.countInLog(leader, "better placed"); n > 0 {
 		t.Errorf("the leader has begun %d transfers", n)
 	}

@@ -58,13 +58,8 @@ func (a *Arbiter) Describe(v *placement.View) {
 		Busy:      len(members.Outgoing) > 0 || a.leader.transfer != 0,
 	}
 
-	allTakePart := a.mode == On && a.Unranked() == 0
 	for _, p := range a.roster.peers {
 		isVoter := a.roster.isVoter(p.id)
-		if isVoter && !p.suspected() && !a.roster.participates(p) {
-			allTakePart = false
-		}
-
 		connected := a.roster.participates(p) && a.roster.isConnected(p.id)
 		trusted := !a.guard.isDisruptive(p) && a.budget.charges(p) < allowance && !p.row.is(flagApplyStalled)
 		seen := placement.Peer{
@@ -83,7 +78,8 @@ func (a *Arbiter) Describe(v *placement.View) {
 		v.Peers = append(v.Peers, seen)
 	}
 
-	if allTakePart && a.raft.role == roleLeader && a.leader.claim == leaderClaim(a.raft.term, a.cfg.Self) {
+	leads := a.raft.role == roleLeader && a.leader.claim == leaderClaim(a.raft.term, a.cfg.Self)
+	if leads && a.Unranked() == 0 {
 		v.Term = a.raft.term
 	}
 }
@@ -116,14 +112,15 @@ func (f facts) rank(id fabric.MemberID) placement.Rank {
 	return rank
 }
 
-// unranked returns a live voter other than except that publishes no report, or 0. A voter that is down does not
-// count, because a member that has restarted since knows nothing of it.
+// unranked returns a live voter other than except that takes no part in placement, or 0. A voter that is down
+// does not count, because a member that has restarted since knows nothing of it.
 func (r *roster) unranked(except fabric.MemberID) fabric.MemberID {
-	if !r.reports {
+	if !r.reports || r.mode != On {
 		return r.cfg.Self
 	}
 	for _, p := range r.peers {
-		if p.id != except && r.isVoter(p.id) && !p.suspected() && !p.announces(flagReports) {
+		takesPart := p.announces(flagReports) && p.announces(flagActs)
+		if p.id != except && r.isVoter(p.id) && !p.suspected() && !takesPart {
 			return p.id
 		}
 	}

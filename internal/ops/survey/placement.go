@@ -29,17 +29,17 @@ func (a *Assessment) ExplainPlacement(p *status.Placement) string {
 	leader := a.Name(p.Leader)
 	switch p.Reason {
 	case status.LeaderWasChosen:
-		return leader + " leads because the operator has chosen it"
+		return leader + " leads because the operator has chosen it, until it restarts or another is chosen"
 	case status.LeaderIsBest:
 		return leader + " leads because " + a.whyBest(p)
 	case status.LeaderIsMoving:
 		return leader + " is about to hand over to " + a.Name(p.Successor) + whyMoving(p)
 	case status.LeaderIsNotPlaced:
 		if p.Abstainer == 0 {
-			return leader + " stays where it was elected, because fast elections are off"
+			return leader + " is not replaced for priority or distance, because fast elections are off"
 		}
-		return fmt.Sprintf("%s stays where it was elected, because %s takes no part in placing the leader",
-			leader, a.Name(p.Abstainer))
+		return fmt.Sprintf("%s is not replaced for priority or distance, because %s runs an earlier version, "+
+			"or has fast elections, retry or leader-transfer off", leader, a.Name(p.Abstainer))
 	}
 	return ""
 }
@@ -47,21 +47,21 @@ func (a *Assessment) ExplainPlacement(p *status.Placement) string {
 func (a *Assessment) whyBest(p *status.Placement) string {
 	own := figuresOf(p, p.Leader)
 	highest := own
-	outranksAny := false
+	hasEqual := false
 	for _, f := range p.Voters {
 		if f.Priority > highest.Priority {
 			highest = f
 		}
-		outranksAny = outranksAny || f.Priority < own.Priority
+		hasEqual = hasEqual || (f.Member != own.Member && f.Priority == own.Priority)
 	}
 
 	switch {
 	case highest.Priority > own.Priority:
-		return a.Name(highest.Member) + ", which has a higher priority, is not fit to take over"
-	case outranksAny:
+		return a.Name(highest.Member) + ", which has a higher priority, is down, impaired or behind"
+	case !hasEqual && len(p.Voters) > 1:
 		return fmt.Sprintf("it has the highest priority (%d)", own.Priority)
 	}
-	return fmt.Sprintf("no healthy voter is clearly nearer to a majority (%s)", distanceText(own))
+	return fmt.Sprintf("no healthy voter of its priority is clearly nearer to a majority (%s)", distanceText(own))
 }
 
 func whyMoving(p *status.Placement) string {
@@ -73,7 +73,7 @@ func whyMoving(p *status.Placement) string {
 		text = fmt.Sprintf(", which has a higher priority (%d instead of %d)", next.Priority, own.Priority)
 	}
 	if p.Probation > 0 {
-		text += fmt.Sprintf("; after recent transfers, it must first stay fit for %.0f s", p.Probation/1000)
+		text += fmt.Sprintf("; after recent transfers, it must first stay better for %.0f s", p.Probation/1000)
 	}
 	return text
 }

@@ -22,23 +22,24 @@ func TestPlacementIsExplained(t *testing.T) {
 
 	for want, p := range map[string]status.Placement{
 		"": {},
-		"m1 leads because the operator has chosen it":                   {Reason: status.LeaderWasChosen},
-		"m1 leads because it has the highest priority (0)":              {Reason: status.LeaderIsBest, Voters: voters(0, -1)},
-		"m1 stays where it was elected, because fast elections are off": {Reason: status.LeaderIsNotPlaced},
-		"m1 stays where it was elected, because m2 takes no part in placing the leader": {
+		"m1 leads because the operator has chosen it, until it restarts or another is chosen": {Reason: status.LeaderWasChosen},
+		"m1 leads because it has the highest priority (0)":                                    {Reason: status.LeaderIsBest, Voters: voters(0, -1)},
+		"m1 is not replaced for priority or distance, because fast elections are off":         {Reason: status.LeaderIsNotPlaced},
+		"m1 is not replaced for priority or distance, because m2 runs an earlier version, " +
+			"or has fast elections, retry or leader-transfer off": {
 			Reason: status.LeaderIsNotPlaced, Abstainer: idOf(2),
 		},
-		"m1 leads because no healthy voter is clearly nearer to a majority (60 ms)": {
+		"m1 leads because no healthy voter of its priority is clearly nearer to a majority (60 ms)": {
 			Reason: status.LeaderIsBest, Voters: voters(0, 0),
 		},
-		"m1 leads because m2, which has a higher priority, is not fit to take over": {
+		"m1 leads because m2, which has a higher priority, is down, impaired or behind": {
 			Reason: status.LeaderIsBest, Voters: voters(0, 1),
 		},
 		"m1 is about to hand over to m2, which is nearer to a majority (under 1 ms instead of 60 ms)": {
 			Reason: status.LeaderIsMoving, Successor: idOf(2), Voters: voters(0, 0),
 		},
 		"m1 is about to hand over to m2, which has a higher priority (5 instead of 0); " +
-			"after recent transfers, it must first stay fit for 30 s": {
+			"after recent transfers, it must first stay better for 30 s": {
 			Reason: status.LeaderIsMoving, Successor: idOf(2), Voters: voters(0, 5), Probation: 30_000,
 		},
 	} {

@@ -13,6 +13,7 @@ import (
 
 func TestOwnFiguresOfPlacementAreExported(t *testing.T) {
 	p := &status.Placement{
+		Reason:    status.LeaderWasChosen,
 		Transfers: 2,
 		Voters:    []status.LeaderFigures{{Member: 1, Priority: -1, Distance: new(60.0)}, {Member: 2, Priority: 7}},
 	}
@@ -24,6 +25,7 @@ func TestOwnFiguresOfPlacementAreExported(t *testing.T) {
 	defer m.Close()
 
 	for name, want := range map[string]string{
+		"raftdv_leader_chosen":                    "1",
 		"raftdv_leader_priority":                  "-1",
 		"raftdv_leader_distance_seconds":          "0.06",
 		"raftdv_leader_placement_transfers_total": "2",
