@@ -73,6 +73,7 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	p.Navigate(d.URL())
 	p.waitForText("h1", old.Name+" is the leader")
 	p.waitForText(".pill", "Healthy")
+	p.waitForText("li.placement", old.Name+" leads because no healthy voter")
 	p.waitForCount("#routes td.up", 6)
 	p.waitForText("#routes td.up", "udp")
 	p.waitForLatencyCurve(10)
