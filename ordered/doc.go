@@ -144,6 +144,8 @@
 //     wait for. A minority cannot form a view.
 //   - A member whose message needs more than four times StallAfter to arrive is excluded, even if all links are
 //     that slow. On such links, raise StallAfter or use SendLarge.
+//   - A safe message, a query or a change of the voters waits until all earlier messages have reached every
+//     member. A member whose links delay it by four times StallAfter is excluded.
 //   - A member that keeps stalling the group stays out twice as long each time. Once it is healed, it can stay
 //     out for up to 32 times StallAfter, unless the others are no majority.
 //   - The others reject a member whose clock is over an hour ahead. Even after the clock is corrected and the

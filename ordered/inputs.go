@@ -111,6 +111,8 @@ func (s *service) packet(now endpoint.Instant, from fabric.MemberID, body []byte
 		s.receiveBlock(&p)
 	case p.kind == packetInquiry:
 		s.commits.answerInquiry(&p)
+	case p.kind == packetReport && p.synced.isZero():
+		s.throttle.receiveNotice(&p)
 	default:
 		s.commits.receiveDirect(&p)
 	}
@@ -231,6 +233,7 @@ func (s *service) finishRound() {
 	s.endpoint.KeepSuspectsOut(s.commits.needsView() || s.changer.needsView())
 	s.sendControls()
 	s.throttle.applyBackpressure()
+	s.throttle.sendNotices()
 	s.departure.run()
 	s.watchdog.checkView()
 	s.watchdog.checkProgress(s.reached(), s.awaited)

@@ -199,6 +199,108 @@ func TestChangeOfVotersFinishesDespiteLastingFaults(t *testing.T) {
 	}
 }
 
+// The confirmation of a change is a safe message, so it needs the backlog of agreed ones to reach every member.
+func TestChangeOfVotersDoesNotWaitForBacklogOfThinLink(t *testing.T) {
+	type ids = []fabric.MemberID
+	thin := func(id fabric.MemberID, to, from ids) minority.Fault {
+		return minority.Fault{Kind: minority.ThinLink, Member: id, To: to, From: from, Delay: 400 * time.Millisecond}
+	}
+	flapping := thin(3, nil, ids{1, 2})
+	flapping.On = 400 * time.Millisecond
+	flapping.Off = 100 * time.Millisecond
+
+	for _, tc := range []struct {
+		name    string
+		members int
+		faults  []minority.Fault
+		limit   time.Duration
+	}{
+		// Only the exclusion of member 3 helps.
+		{"downlink", 3, []minority.Fault{thin(3, nil, ids{1, 2})}, 5 * time.Second},
+		{"flapping downlink", 3, []minority.Fault{flapping}, 5 * time.Second},
+		{"two downlinks", 5, []minority.Fault{thin(3, nil, ids{1, 2, 4, 5}), thin(4, nil, ids{1, 2, 5})}, 10 * time.Second},
+		// Member 1 has the frames, and passes them on.
+		{"one link to a faulty member", 3, []minority.Fault{thin(3, nil, ids{2})}, 2 * time.Second},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			run := minorityRun{
+				kind:    volatileGroup,
+				members: tc.members,
+				senders: ids{2, 3},
+				faults:  tc.faults,
+				changes: []plannedChange{{caller: 1, member: 3, after: 5 * time.Second}},
+				window:  1024,
+			}
+			result, err := run.run(t)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if result.longestChange > tc.limit {
+				t.Errorf("the change took %v, want at most %v", result.longestChange, tc.limit)
+			}
+		})
+	}
+}
+
+// In both cases, member 3 has a long backlog through no fault of its own links.
+func TestSafeMessageExcludesNoHealthyMemberWithBacklog(t *testing.T) {
+	for _, tc := range []struct {
+		name     string
+		slowDown func(scenario)
+		limit    time.Duration
+	}{
+		{
+			name: "thin link of the sender",
+			slowDown: func(s scenario) {
+				s.injectFaults(sim.Faults{Delay: time.Millisecond}, []minority.Fault{
+					{Kind: minority.ThinLink, Member: 2, To: []fabric.MemberID{3}, Delay: 100 * time.Millisecond},
+				})
+			},
+			limit: 2 * time.Second,
+		},
+		{
+			name:     "slow application",
+			slowDown: func(s scenario) { s.host(3).perEvent = 50 * time.Millisecond },
+			limit:    time.Minute,
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := newServiceSim(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, modeVolatile)
+			w.endpoint.Window = 1024
+			w.endpoint.WindowBytes = 1 << 20
+			s := startScenario(t, w)
+			tc.slowDown(s)
+
+			sender := s.host(2)
+			send := func(class fabric.Class) {
+				s.wait("the message is sent", func() bool {
+					defer sender.act()
+					_, err := sender.send(sender.instant(), class, []byte(s.unique()))
+					return err == nil
+				})
+				s.net.Advance(time.Millisecond)
+			}
+
+			// The first burst overfills the event queue of a slow application, and the second waits outside it.
+			const burst = 200
+			for range 2 {
+				s.net.Advance(500 * time.Millisecond)
+				for range burst {
+					send(fabric.ClassAgreed)
+				}
+			}
+			send(fabric.ClassSafe)
+
+			if !s.until(tc.limit, func() bool { return sender.acknowledged > 2*burst }) {
+				t.Errorf("the safe message was not delivered within %v: %v", tc.limit, s.err)
+			}
+			if s.operator.latest.Number != s.first {
+				t.Error("the view has changed")
+			}
+		})
+	}
+}
+
 // The caller does not receive the rows of member 1, so its ballots cannot finish.
 func TestCallerThatCannotWinDoesNotStopTheGroup(t *testing.T) {
 	s := newScenarioWithSpare(t, 3)

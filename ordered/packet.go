@@ -13,7 +13,7 @@ import (
 const (
 	packetBlock = iota
 	packetAck
-	packetReport  // a direct report; see commit.go
+	packetReport  // a direct report; see commit.go, and throttle.sendNotices for one without a position
 	packetPoll    // a direct report that asks for the receiver's
 	packetInquiry // asks for the latest reports that the destination has from the listed receivers
 	packetKinds

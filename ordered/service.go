@@ -96,7 +96,7 @@ func newService(cfg serviceConfig, e *endpoint.Endpoint, stored *storedLog, addr
 	s.replica = newReplica(l, stored)
 	s.retention = &retention{local: l, roster: s.roster, replica: s.replica, progress: map[fabric.MemberID]position{}}
 	s.backlog = &backlog{local: l, replica: s.replica}
-	s.throttle = &throttle{local: l, backlog: s.backlog, log: s.replica.log}
+	s.throttle = &throttle{local: l, router: s.router, backlog: s.backlog, log: s.replica.log}
 	s.commits = &commits{
 		local:        l,
 		router:       s.router,

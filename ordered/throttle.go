@@ -6,6 +6,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // While a member has no space for more events, it admits frames in proportion to the events that its
@@ -18,10 +19,14 @@ const (
 	ownShare  = 4
 )
 
+// noticesPerStall is how often a member that holds frames back tells the others so, per StallAfter.
+const noticesPerStall = 2
+
 // A throttle slows the group down to the pace of the local application, and gets a member excluded whose
 // application has stopped receiving.
 type throttle struct {
 	*local
+	router  *router
 	backlog *backlog
 	log     *durableLog // nil unless the group is durable
 
@@ -33,6 +38,7 @@ type throttle struct {
 	receivedAt time.Duration
 	blocking   bool
 	probeAt    time.Duration // earliest time for the next kindProbe
+	noticeAt   time.Duration // earliest time for the next notice that frames are held back
 }
 
 // setQueue records the status of the application's event queue.
@@ -123,6 +129,33 @@ func (t *throttle) checkSpace() error {
 func (t *throttle) countSent(body []byte) {
 	if t.endpoint.Full() {
 		t.allowance.Spend(body)
+	}
+}
+
+// sendNotices tells the other members that the local one has been holding frames back for a while. They would otherwise
+// blame its links when a safe message waits for those frames, and exclude it. A notice is a report without a position.
+func (t *throttle) sendNotices() {
+	holdsBack := t.view != nil && t.endpoint.HoldsBack()
+	if holdsBack && t.now.Mono < t.noticeAt {
+		return
+	}
+
+	t.noticeAt = t.now.Mono + t.endpoint.Config().StallAfter/noticesPerStall
+	if !holdsBack {
+		return
+	}
+
+	for _, m := range t.view.Members {
+		if m != t.self {
+			t.router.route(&packet{to: m.Member, kind: packetReport, sender: t.self, receivers: []viewchange.Instance{m}})
+		}
+	}
+}
+
+// receiveNotice processes a packet of sendNotices.
+func (t *throttle) receiveNotice(p *packet) {
+	if t.view != nil && slices.Contains(t.view.Members, p.sender) {
+		t.endpoint.HeldBackBy(t.now, p.sender.Member)
 	}
 }
 

@@ -23,7 +23,8 @@ type stallState struct {
 	view viewchange.ViewID
 	lags []lag // indexed by the sender's rank in view
 
-	cutLag cutLag
+	cutLag  cutLag
+	safeLag safeLag
 }
 
 // suspected reports whether the peer is suspected because of a stall or a violation.
@@ -36,6 +37,7 @@ func (s *stallState) suspected(now time.Duration) bool {
 func (s *stallState) excuse(origin int, until time.Duration) {
 	s.progressAt = max(s.progressAt, until)
 	s.cutLag.since = max(s.cutLag.since, until)
+	s.safeLag.excuse(until)
 
 	if origin < len(s.lags) {
 		l := &s.lags[origin]
@@ -97,6 +99,7 @@ func (e *Endpoint) checkStalls() {
 		e.checkStall(p, late)
 		p.earlierVersions = [2]uint64{p.earlierVersions[1], p.version}
 	}
+	e.checkSafe(late)
 	e.checkCut(late)
 	e.joinEarlySuspicions()
 
