@@ -16,6 +16,9 @@ import (
 const (
 	// newcomerStalls is how long AddVoter waits for a silent newcomer.
 	newcomerStalls = 5
+	// confirmStalls is how long a confirmation may wait behind other messages before its sender ends the view. It
+	// exceeds the time after which a member that holds up a safe message is suspected, which is the cheaper remedy.
+	confirmStalls = 5
 	// maxRestStalls is the longest wait between a proposal that has failed and the next attempt.
 	maxRestStalls = endpoint.MaxInsistStalls
 	// retryStalls is how long unreliable members stay out of the view after it has interrupted a change.
@@ -32,17 +35,19 @@ type change struct {
 	done bool
 	err  error
 
-	epoch   uint64        // of the voters that it changes, or zero until a view has been confirmed
-	heardAt time.Duration // when the newcomer was last known to run
-	retryAt time.Duration // the earliest time for the next attempt
-	attempt changeAttempt
+	epoch     uint64        // of the voters that it changes, or zero until a view has been confirmed
+	heardAt   time.Duration // when the newcomer was last known to run
+	retryAt   time.Duration // the earliest time for the next attempt
+	endedView bool          // whether it has ended a view because the confirmation was overdue
+	attempt   changeAttempt
 }
 
 // A changeAttempt is the progress of a change in one view and with one process of the newcomer.
 type changeAttempt struct {
 	view       *viewchange.View
 	newcomer   process
-	seq        uint64 // of the kindConfirm, or zero until it has been sent
+	seq        uint64        // of the kindConfirm, or zero until it has been sent
+	overdueAt  time.Duration // when the kindConfirm should have been delivered, or zero until step 1 has begun
 	confirmed  bool
 	proposed   bool
 	proposedAt time.Duration
@@ -233,6 +238,16 @@ func (c *changer) confirm(ch *change) error {
 
 	if a.seq == 0 {
 		a.seq, _ = c.orderAs(fabric.ClassSafe, control{kind: kindConfirm})
+	}
+	if a.overdueAt == 0 {
+		a.overdueAt = c.now.Mono + c.membership.stalls(confirmStalls)
+	}
+
+	// Whole windows of messages may precede the confirmation, and pass a thin link one by one. In the next view it
+	// is among the first. Once is therefore enough, and each view change adds to the queue of a slow application.
+	if c.now.Mono >= a.overdueAt && !ch.endedView {
+		ch.endedView = true
+		c.endpoint.EndView(c.now)
 	}
 	return errAwaitsView
 }

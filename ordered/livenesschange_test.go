@@ -242,6 +242,30 @@ func TestChangeOfVotersDoesNotWaitForBacklogOfThinLink(t *testing.T) {
 	}
 }
 
+// The group keeps delivering, but at the pace of the thin link, and the confirmation is at the end of a long queue.
+func TestChangeOfVotersOvertakesSlowDeliveries(t *testing.T) {
+	others := []fabric.MemberID{1, 2}
+	for name, thin := range map[string]minority.Fault{
+		"uplink":   {Kind: minority.ThinLink, Member: 3, To: others, Delay: 400 * time.Millisecond},
+		"downlink": {Kind: minority.ThinLink, Member: 3, From: others, Delay: 400 * time.Millisecond},
+	} {
+		for _, kind := range groupKinds {
+			t.Run(name+"/"+kind.name, func(t *testing.T) {
+				run := minorityRun{
+					kind:    kind,
+					members: 3,
+					senders: []fabric.MemberID{2, 3},
+					faults:  []minority.Fault{thin},
+					changes: []plannedChange{{caller: 1, member: 3, after: 10 * time.Second}},
+				}
+				if _, err := run.run(t); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	}
+}
+
 // In both cases, member 3 has a long backlog through no fault of its own links.
 func TestSafeMessageExcludesNoHealthyMemberWithBacklog(t *testing.T) {
 	for _, tc := range []struct {

@@ -18,6 +18,14 @@ func (e *Endpoint) ProposeVoters(now Instant, voters []fabric.MemberID) {
 	e.deadline = now.Mono // The next Take schedules the ballot.
 }
 
+// EndView asks for a view change, which ends the backlog of frames: the members either catch up within maxCutStalls,
+// or are excluded. See viewchange.Core.EndView.
+func (e *Endpoint) EndView(now Instant) {
+	e.setNow(now)
+	e.core.barrier.EndView()
+	e.deadline = now.Mono // The next Take schedules the ballot.
+}
+
 // MaxInsistStalls is how long a member insists on its voters, in units of StallAfter. It leaves time for the promise
 // of a slow member and for the repair of the cut. The member may itself be the faulty one, so the limit and the
 // backoff that the other proposers reach meanwhile must together stay below MaxWaitStalls.

@@ -83,6 +83,7 @@ type Core struct {
 
 	proposed   *Config // see ProposeVoters
 	insists    bool    // see SetInsists
+	endsView   bool    // see EndView
 	savedEpoch uint64  // see SavedEpoch
 
 	config  Config // newest configuration known to this member
@@ -348,6 +349,7 @@ func (c *Core) enterView(v *View, stays bool) {
 	c.wedged = false
 	c.proposed = nil
 	c.insists = false
+	c.endsView = false
 
 	c.updatePeers()
 	c.resetStreams(previous, stays)

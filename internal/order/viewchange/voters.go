@@ -31,6 +31,12 @@ func (c *Core) ProposeVoters(voters []fabric.MemberID) {
 	c.step()
 }
 
+// EndView asks for a successor of the current view, even if that will have the same members.
+func (c *Core) EndView() {
+	c.endsView = true
+	c.revision++
+}
+
 // SetInsists sets whether this member defends its request of ProposeVoters against the ballots of the others, which
 // do not know of the request. While it does, it answers a ballot that excludes nobody with a higher one. Such a ballot
 // needs the promise of every member of the view, so it cannot create a view with the old voters.
