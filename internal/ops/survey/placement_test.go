@@ -22,9 +22,15 @@ func TestPlacementIsExplained(t *testing.T) {
 
 	for want, p := range map[string]status.Placement{
 		"": {},
-		"m1 leads because the operator has chosen it, until it restarts or another is chosen": {Reason: status.LeaderWasChosen},
-		"m1 leads because it has the highest priority (0)":                                    {Reason: status.LeaderIsBest, Voters: voters(0, -1)},
-		"m1 is not replaced for priority or distance, because fast elections are off":         {Reason: status.LeaderIsNotPlaced},
+		"m1 leads because the operator has chosen it, until it restarts or another is chosen": {
+			Reason: status.LeaderWasChosen,
+		},
+		"m1 leads because it has the highest priority (0)": {
+			Reason: status.LeaderIsBest, Voters: voters(0, -1),
+		},
+		"m1 is not replaced for priority or distance, because fast elections are off": {
+			Reason: status.LeaderIsNotPlaced,
+		},
 		"m1 is not replaced for priority or distance, because m2 runs an earlier version, " +
 			"or has fast elections, retry or leader-transfer off": {
 			Reason: status.LeaderIsNotPlaced, Abstainer: idOf(2),
