@@ -189,6 +189,11 @@ func (r *run) showEmulated(ctx context.Context) error {
 		return err
 	}
 
+	// The old leader serves clients before it has rejoined the view, and its trace would miss their writes.
+	if _, err := awaitDelivery(ctx, s); err != nil {
+		return err
+	}
+
 	r.heading("4. The routes and the order after the old leader's return")
 	if err := r.showTraffic(ctx, s, net); err != nil {
 		return err
