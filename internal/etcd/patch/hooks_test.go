@@ -104,7 +104,7 @@ func TestHooksMakeNoTypeAssertions(t *testing.T) {
 	}
 
 	// These files look only at YAML values and at our own transport.
-	exempt := []string{"options.go", "inject_byzantine.go"}
+	exempt := []string{"configfile.go", "inject_byzantine.go"}
 	for _, dir := range []string{"_overlay", filepath.Join(root(t), "raftdv/etcdhook")} {
 		files, err := parseTree(dir)
 		if err != nil {
