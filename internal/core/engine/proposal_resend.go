@@ -248,7 +248,8 @@ type routeWait struct {
 
 // awaitsRoute reports whether the proposals for p wait for its lost route, and do not yet fall back to rafthttp.
 func (q *Proposals) awaitsRoute(p *peer) bool {
-	return q.cfg.Rafthttp && !p.hasRoute() && q.now < p.routeWait.until
+	// A peer that has restarted as stock etcd will never have a route.
+	return q.cfg.Rafthttp && p.features.Proposals && !p.hasRoute() && q.now < p.routeWait.until
 }
 
 // routeLost begins the wait for a route to p.

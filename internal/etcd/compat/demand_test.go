@@ -164,8 +164,18 @@ func TestPeerThatRestartsAsStockIsServedAtOnce(t *testing.T) {
 		if b.tr.ActiveSince(a.id).IsZero() {
 			t.Error("the first request for a stream was not served")
 		}
-		expectPromptDelivery(t, a, b)
 		expectPromptDelivery(t, b, a)
+
+		// Only a proposal waits for the lost route, until the next dial shows that the peer is stock.
+		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 1, "append"), proposalMsg(a.id, b.id, "proposal")})
+		time.Sleep(10 * time.Millisecond)
+		if n := b.raft.count("append"); n != 1 {
+			t.Errorf("the append has arrived %d times, want once", n)
+		}
+		time.Sleep(200 * time.Millisecond)
+		if n := b.raft.count("proposal"); n != 1 {
+			t.Errorf("the proposal has arrived %d times, want once", n)
+		}
 
 		restart(t, b, nodeOptions{}, a)
 		requests.expectEnd(t)
