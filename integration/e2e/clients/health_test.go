@@ -29,7 +29,7 @@ import (
 
 // etcd logs these messages when a transfer of leadership and a defragmentation begin.
 const (
-	logTransfer   = "leadership transfer starting"
+	logTransfer   = "transferring leadership away"
 	logDefragment = "starting defragment"
 )
 

@@ -24,13 +24,15 @@ func (s *Supervisor) transfer(ctx context.Context) {
 		return
 	}
 
+	lg := s.cfg.Logger.With(zap.String("cause", string(transfer.Cause)), zap.Stringer("successor", transfer.To))
+	lg.Info("transferring leadership away from this impaired member")
+
 	// The server learns of the new leader only after a sync, which may be slow.
 	succeeded := func() bool { return s.cfg.RaftStatus().Lead == uint64(transfer.To) }
 	ctx, cancel := context.WithTimeout(ctx, transfer.Patience)
 	defer cancel()
 	await(ctx, succeeded)
 
-	lg := s.cfg.Logger.With(zap.String("cause", string(transfer.Cause)), zap.Stringer("successor", transfer.To))
 	if !succeeded() {
 		lg.Warn("failed to transfer leadership away from this impaired member; will try again later", zap.Error(ctx.Err()))
 		return
