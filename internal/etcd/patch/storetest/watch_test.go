@@ -23,7 +23,9 @@ func isHashing() bool {
 // A write that waited for the index would hold up all ranges.
 func TestWriteChangesIndexWhileEventsOfLaggingWatcherAreHashed(t *testing.T) {
 	s := newStore(t)
-	for i := range 32 {
+
+	// The hashing must outlast several time slices, or it overlaps with nothing on a single CPU.
+	for i := range 160 {
 		s.put(fmt.Sprint("key", i), strings.Repeat("x", 1<<20))
 	}
 	s.Commit()
