@@ -1,4 +1,4 @@
-//go:build patched
+//go:build patched && !race
 
 package storetest
 
@@ -20,7 +20,8 @@ func isHashing() bool {
 	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("mvcc.dvHashRecord"))
 }
 
-// A write that waited for the index would hold up all ranges.
+// A write that waited for the index would hold up all ranges. The race detector slows the put down, but not the
+// hashing, so the two would never overlap with it.
 func TestWriteChangesIndexWhileEventsOfLaggingWatcherAreHashed(t *testing.T) {
 	s := newStore(t)
 
