@@ -88,16 +88,21 @@ func (s Store) FindCompleted(t *Test) (Entry, bool) {
 }
 
 func (t *Test) sameAs(o *Test) bool {
+	if t.Command() != o.Command() || !t.hasBinariesOf(o) {
+		return false
+	}
+
+	// The command of a scenario only names a file, which may have changed.
+	sameCluster := t.Transport == o.Transport && t.Members == o.Members && slices.Equal(t.Priorities, o.Priorities)
+	sameFaults := reflect.DeepEqual(t.Schedule, o.Schedule) && reflect.DeepEqual(t.Scenario, o.Scenario)
+	return sameCluster && sameFaults && t.TimeLimit == o.TimeLimit
+}
+
+func (t *Test) hasBinariesOf(o *Test) bool {
 	differs := func(transport string) bool {
 		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256
 	}
-	sameBinaries := t.Lab == o.Lab && !slices.ContainsFunc(t.Transports(), differs)
-
-	// The command of a scenario only names a file, which may have changed.
-	sameCluster := t.Transport == o.Transport && t.Members == o.Members && t.TimeLimit == o.TimeLimit
-	sameFaults := reflect.DeepEqual(t.Schedule, o.Schedule) && reflect.DeepEqual(t.Scenario, o.Scenario)
-	samePriorities := slices.Equal(t.Priorities, o.Priorities)
-	return t.Command() == o.Command() && sameCluster && samePriorities && sameFaults && sameBinaries
+	return t.Lab == o.Lab && !slices.ContainsFunc(t.Transports(), differs)
 }
 
 // ReadTest reads and validates the description of the test in dir.
