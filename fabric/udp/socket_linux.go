@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"os"
 	"strconv"
-	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -33,7 +32,6 @@ type linuxSocket struct {
 	local     netip.AddrPort
 	inet6     bool
 	info      socketInfo
-	gso       atomic.Bool
 }
 
 func openSocket(cfg *Config) (socket, error) {
@@ -140,7 +138,6 @@ func (s *linuxSocket) configure(fd int, cfg *Config) {
 		return
 	}
 	s.info.gso = true
-	s.gso.Store(true)
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1)
 }
 
@@ -315,6 +312,7 @@ type linuxSender struct {
 	s    *linuxSocket
 	m    message
 	dest netip.AddrPort
+	gso  bool // the route to dest has not refused UDP_SEGMENT
 }
 
 func (s *linuxSocket) newSender() sender {
@@ -333,10 +331,11 @@ func (x *linuxSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 			return 0, unix.EAFNOSUPPORT
 		}
 		x.dest = to
+		x.gso = x.s.info.gso
 		x.m.addr.set(to, x.s.inet6)
 	}
 
-	if seg < len(b) && x.s.gso.Load() {
+	if seg < len(b) && x.gso {
 		err := x.sendOne(b, seg, wait)
 		if err == nil {
 			return len(b), nil
@@ -344,8 +343,8 @@ func (x *linuxSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 		if err != unix.EIO && err != unix.EINVAL {
 			return 0, err
 		}
-		// The device cannot checksum segmented datagrams, so disable UDP_SEGMENT.
-		x.s.gso.Store(false)
+		// The route uses IPsec, or its device cannot checksum segmented datagrams.
+		x.gso = false
 	}
 
 	for sent := 0; ; {

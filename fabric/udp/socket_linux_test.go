@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -11,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // watchedEvents returns, for each epoll instance of this process that watches
@@ -122,5 +125,54 @@ func TestHighSocketPriorityFailsWithoutCapNetAdmin(t *testing.T) {
 	}()
 	if err := <-result; !errors.Is(err, ErrPriority) || !strings.Contains(err.Error(), "CAP_NET_ADMIN") {
 		t.Errorf("got %v, want %v and the remedy", err, ErrPriority)
+	}
+}
+
+// Linux refuses a segmented send with EIO if the route uses IPsec. That says nothing about other routes.
+func TestRefusedSegmentationAffectsOnlyThatRoute(t *testing.T) {
+	s, err := openSocket(&Config{Self: 1, Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+	if !s.features().gso {
+		testenv.SkipOrFail(t, "no UDP_SEGMENT", testenv.Kernel(4, 18))
+	}
+
+	plain := s.localAddr()
+	ipsec := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), plain.Port())
+
+	// These senders count their system calls instead of making them.
+	calls := 0
+	newSender := func() sender {
+		x := s.newSender().(*linuxSender)
+		x.m.call = func(uintptr) {
+			calls++
+			x.m.err = 0
+			if x.dest == ipsec && x.m.hdr.Control != nil {
+				x.m.err = unix.EIO
+			}
+		}
+		return x
+	}
+	first, second := newSender(), newSender()
+
+	const datagrams, size = 3, 100
+	for _, step := range []struct {
+		name   string
+		sender sender
+		to     netip.AddrPort
+		calls  int
+	}{
+		{"the first batch over IPsec", first, ipsec, 1 + datagrams},
+		{"the next one", first, ipsec, datagrams},
+		{"a batch to another peer", second, plain, 1},
+		{"a batch to the first peer's new address", first, plain, 1},
+	} {
+		calls = 0
+		n, err := step.sender.send(make([]byte, datagrams*size), size, step.to, false)
+		if err != nil || n != datagrams*size || calls != step.calls {
+			t.Errorf("%s: sent %d bytes in %d calls, want %d in %d: %v", step.name, n, calls, datagrams*size, step.calls, err)
+		}
 	}
 }
