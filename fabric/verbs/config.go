@@ -38,8 +38,9 @@ type Config struct {
 
 // Device selects and configures an RDMA device.
 type Device struct {
-	// Name is the device name, such as "mlx5_0", or "mlx5_0:2" for its second port. By default, any
-	// device with an active port is used.
+	// Name is the device name, such as "mlx5_0", or "mlx5_0:2" for its second port. By default, it
+	// is the device that has one of Config.Addresses, or else any with an active port. InfiniBand
+	// ports have no IP address, so name the device if the machine has several.
 	Name string
 	// GID is one of the port's addresses, or its index. The default prefers a match in
 	// Config.Addresses, and RoCE v2 over v1.

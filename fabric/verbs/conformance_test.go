@@ -121,6 +121,11 @@ func (c *cluster) startAll(handlers map[fabric.MemberID]fabric.Handler) *fabrict
 
 // reorderingNICs returns a factory for ports on simulated NICs whose writes land in any order.
 func reorderingNICs(early bool) fabrictest.Factory {
+	return simulatedNICs(func(all *nics) { all.early = early })
+}
+
+// simulatedNICs is like reorderingNICs, but lets configure change the NICs.
+func simulatedNICs(configure func(*nics)) fabrictest.Factory {
 	return fabrictest.Factory{
 		Name:           "verbs",
 		TolerateStalls: true,
@@ -131,7 +136,7 @@ func reorderingNICs(early bool) fabrictest.Factory {
 			opt fabrictest.Options,
 		) *fabrictest.Cluster {
 			c, all, cards := newCluster(tb, members, handlers, opt), newNICs(1), map[fabric.MemberID]*nic{}
-			all.early = early
+			configure(all)
 			c.open = func(id fabric.MemberID) (func() (device, error), net.Listener) {
 				cards[id] = &nic{all: all}
 				return cards[id].open, listen(tb)
@@ -147,3 +152,9 @@ func reorderingNICs(early bool) fabrictest.Factory {
 // TestConformance runs without hardware, on simulated NICs with the weakest ordering that RDMA
 // allows.
 func TestConformance(t *testing.T) { fabrictest.Run(t, reorderingNICs(false)) }
+
+// With the smallest inline size, a flow-control record needs two writes.
+func TestLinksWorkWithTheSmallestInlineSize(t *testing.T) {
+	small := simulatedNICs(func(all *nics) { all.inline = minInline })
+	fabrictest.Run(t, small, "order/mixed", "tickets/slow receiver", "credit/refused", "rows/concurrent")
+}

@@ -2,16 +2,7 @@
 
 package verbs
 
-import (
-	"errors"
-	"fmt"
-	"slices"
-	"strconv"
-	"strings"
-	"syscall"
-
-	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
-)
+import "github.com/raftdv/dv/fabric/verbs/internal/ibv"
 
 // Supported reports whether this binary was built with RDMA support.
 const Supported = true
@@ -36,79 +27,32 @@ func openDevice(cfg *Config) (device, string, error) {
 	if gid.Type == "RoCE v2" {
 		address = gid.Address.String()
 	}
-	return &card{Device: d, mtu: cfg.MTU}, address, nil
-}
-
-// choose returns the first of the ports and GIDs that best match cfg.
-func choose(ports []ibv.Port, cfg *Config) (port ibv.Port, gid ibv.GID, err error) {
-	best := -1
-	for _, p := range ports {
-		if cfg.Name != "" && cfg.Name != p.Device && cfg.Name != fmt.Sprintf("%s:%d", p.Device, p.Number) {
-			continue
-		}
-		for _, g := range p.GIDs {
-			if cfg.GID != "" && cfg.GID != strconv.Itoa(g.Index) && cfg.GID != g.Address.String() {
-				continue
-			}
-
-			// Each criterion outweighs all those before it.
-			fits := 0
-			for i, good := range []bool{
-				!g.Address.IsLinkLocalUnicast(),
-				g.Type != "RoCE v1",
-				p.State == ibv.Active,
-				slices.Contains(cfg.Addresses, g.Address),
-			} {
-				if good {
-					fits |= 1 << i
-				}
-			}
-			if fits > best {
-				port = p
-				gid = g
-				best = fits
-			}
-		}
-	}
-	if best >= 0 {
-		return port, gid, nil
-	}
-
-	var have []string
-	for _, p := range ports {
-		for _, g := range p.GIDs {
-			have = append(have, fmt.Sprintf("%s:%d gid %d (%v, %s)", p.Device, p.Number, g.Index, g.Address, g.Type))
-		}
-	}
-	if len(have) == 0 {
-		return port, gid, errors.New("this machine has no RDMA device that this process can use")
-	}
-	return port, gid, fmt.Errorf("no RDMA device %q with gid %q: available are %s",
-		cfg.Name, cfg.GID, strings.Join(have, ", "))
+	return &card{Device: d, port: port, mtu: cfg.MTU}, address, nil
 }
 
 // card implements device with libibverbs.
 type card struct {
 	*ibv.Device
-	mtu int
+	port ibv.Port
+	mtu  int
 }
 
-// NewQueuePair retries with smaller inline sizes until the NIC accepts one.
+// NewQueuePair implements device.
 func (c *card) NewQueuePair(cfg ibv.Config) (queuePair, ibv.End, int, error) {
-	for _, inline := range inlineSizes {
-		cfg.Inline = inline
-		q, err := c.Device.NewQueuePair(cfg)
-		if err == nil {
-			if c.mtu > 0 {
-				q.Local.MTU = min(q.Local.MTU, uint16(c.mtu))
-			}
-			return q, q.Local, inline, nil
+	var q *ibv.QueuePair
+	pair, inline, err := negotiatePair(c.port, cfg, func(cfg ibv.Config) (_ queuePair, _ int, err error) {
+		q, err = c.Device.NewQueuePair(cfg)
+		if err != nil {
+			return nil, 0, err
 		}
-
-		maybeTooLarge := errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOMEM)
-		if !maybeTooLarge || inline == inlineSizes[len(inlineSizes)-1] {
-			return nil, ibv.End{}, 0, err
-		}
+		return q, q.Inline, nil
+	})
+	if err != nil {
+		return nil, ibv.End{}, 0, err
 	}
-	return nil, ibv.End{}, 0, nil // unreachable, because inlineSizes is not empty
+
+	if c.mtu > 0 {
+		q.Local.MTU = min(q.Local.MTU, uint16(c.mtu))
+	}
+	return pair, q.Local, inline, nil
 }

@@ -53,6 +53,7 @@
 // Memory is locked for at most Device.Peers peers, 8 by default. Additional peers are refused and
 // retry. Each peer needs twice the segment size (28.5 MiB with the default [Options]), and one work
 // request per slot plus a reserve. When the work requests run out, Send returns fabric.ErrNoCredit
-// and the latest row is deferred. A link to an unresponsive peer fails after Device.Timeout × (1 +
-// Device.Retries).
+// and the latest row is deferred. A link to an unresponsive peer fails after at least Device.Timeout ×
+// (1 + Device.Retries). iWARP is not supported, and InfiniBand only in the partition that comes
+// first in the port's table.
 package verbs

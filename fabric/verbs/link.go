@@ -18,16 +18,13 @@ const (
 	immWake   = 1 << 31
 
 	// spareRequests is the number of RDMA work requests reserved for flow-control records and rows,
-	// so that frames cannot crowd them out.
-	spareRequests = 512
+	// so that frames cannot crowd them out. With the default slots, the queue then has 4,036. An
+	// Intel E810 offers 4,063, and mlx5 holds 4,096 with the largest inline size.
+	spareRequests = 448
 	// maxRows limits how many rows are in flight. Beyond that, only the latest row is kept and sent
 	// later.
 	maxRows = 16
 )
-
-// inlineSizes lists the inline data sizes to request from the NIC, in bytes and in order of
-// preference. Some NICs support only the smallest, which still fits a flow-control record.
-var inlineSizes = [...]int{256, 96, 48}
 
 // queuePair abstracts *ibv.QueuePair for tests.
 type queuePair interface {
@@ -44,8 +41,8 @@ type link struct {
 	pair queuePair
 	near []byte
 	far  []byte
-	// inline is the largest write that Post copies immediately. Rows are sent in chunks of this
-	// size, because their buffer may be overwritten before the NIC would read it.
+	// inline is the largest write that Post copies immediately. Rows and flow-control records are sent
+	// in chunks of this size, because their buffer may be overwritten before the NIC would read it.
 	inline  int
 	arrived onesided.Arrived
 	failed  func() // closes the TCP connection
@@ -111,6 +108,15 @@ func (l *link) add(at, n int) {
 	l.chain = append(l.chain, ibv.Write{Offset: uint32(at), Length: uint32(n)})
 }
 
+// addInline is like add, but splits the write into chunks that Post copies.
+func (l *link) addInline(at, n int) {
+	for ; n > l.inline; n -= l.inline {
+		l.add(at, l.inline)
+		at += l.inline
+	}
+	l.add(at, n)
+}
+
 // notify attaches an RDMA immediate value to the last queued write. The value tells the peer how
 // many new slots each lane has, and carries the pending flags.
 func (l *link) notify() {
@@ -174,9 +180,7 @@ func (l *link) post() {
 
 	if n := len(l.row); n > 0 && l.rowFits() {
 		copy(l.far[l.rowAt:], l.row)
-		for at := 0; at < n; at += l.inline {
-			l.add(l.rowAt+at, min(l.inline, n-at))
-		}
+		l.addInline(l.rowAt, n)
 		l.row = l.row[:0]
 		l.flags |= immRow
 		l.rowEnds[l.rows%maxRows] = l.posted + uint64(len(l.chain))
@@ -186,8 +190,8 @@ func (l *link) post() {
 	// If there is only a notification to send, a zero-length write carries it.
 	tell := l.flags != 0 || l.unannounced != [fabric.Lanes]uint32{}
 	needsCarrier := tell && len(l.chain) == 0
-	if (l.credit > 0 || needsCarrier) && l.hasRoom(1) {
-		l.add(0, l.credit)
+	if (l.credit > 0 || needsCarrier) && l.hasRoom(1+l.credit/l.inline) {
+		l.addInline(0, l.credit)
 		l.credit = 0
 	}
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -157,6 +158,30 @@ func TestStateUpdateIsRetriedWhenRDMASendQueueWasFull(t *testing.T) {
 		if woken := m.wakeups.Load() > before; woken != (n == maxRows) {
 			t.Errorf("after row %d: reader woken = %v, want the opposite", n+1, woken)
 		}
+	}
+}
+
+// A postedPair records the lengths of the writes that are posted.
+type postedPair struct {
+	queuePair
+	lengths []uint32
+}
+
+func (p *postedPair) Post(chain []ibv.Write) error {
+	for _, w := range chain {
+		p.lengths = append(p.lengths, w.Length)
+	}
+	return nil
+}
+
+// The NIC would read a longer write later, when the next record may be replacing it.
+func TestFlowControlRecordIsSentInline(t *testing.T) {
+	p := new(postedPair)
+	l := &link{m: newMedium(nil, nil, &Config{}), pair: p, far: make([]byte, 4096), inline: 32}
+	l.WriteCredit(make([]byte, 48))
+	l.Flush()
+	if want := []uint32{32, 16}; !slices.Equal(p.lengths, want) {
+		t.Errorf("the writes have %v bytes, want %v", p.lengths, want)
 	}
 }
 

@@ -26,11 +26,12 @@ type nics struct {
 	// tapped, if not nil, is called once with the data of the next slot that is written, and may
 	// modify it.
 	tapped func(line []byte)
+	inline int  // the inline size that queue pairs are granted
 	early  bool // planted bug: signal writes before they land
 }
 
 func newNICs(seed uint64) *nics {
-	return &nics{rng: rand.New(rand.NewPCG(seed, 1)), cuts: map[[2]*nic]bool{}}
+	return &nics{rng: rand.New(rand.NewPCG(seed, 1)), cuts: map[[2]*nic]bool{}, inline: inlineSizes[0]}
 }
 
 // cut suspends or resumes the writes from one NIC to another.
@@ -180,7 +181,7 @@ func (d *openNIC) NewQueuePair(c ibv.Config) (queuePair, ibv.End, int, error) {
 	defer d.all.mu.Unlock()
 	p := &nicPair{d: d, number: uint32(len(d.all.pairs)), near: c.Near, far: c.Far}
 	d.all.pairs = append(d.all.pairs, p)
-	return p, ibv.End{Number: p.number}, inlineSizes[0], nil
+	return p, ibv.End{Number: p.number}, d.all.inline, nil
 }
 
 func (p *nicPair) Connect(peer ibv.End, _ ibv.Path) error {
@@ -202,7 +203,7 @@ func (p *nicPair) Post(chain []ibv.Write) error {
 	}
 	for _, w := range chain {
 		x := &nicWrite{Write: w, data: p.far[w.Offset:][:w.Length]}
-		if int(w.Length) <= inlineSizes[0] {
+		if int(w.Length) <= all.inline {
 			x.data = slices.Clone(x.data)
 		}
 		for at := 0; at < len(x.data); at += 64 {

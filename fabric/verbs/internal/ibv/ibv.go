@@ -53,34 +53,20 @@ func wrapErrno(what string, err error) error {
 	return fmt.Errorf("%s: %w%s", what, err, hint)
 }
 
-// Active is the only port state in which a port carries traffic.
-const Active = "active"
-
-// Port describes one port of an RDMA device.
-type Port struct {
-	Device string
-	Number int
-	State  string // such as Active, "down" or "init" (no subnet manager)
-	LID    uint16
-	MTU    uint16
-	GIDs   []GID
-	// MaxRequests limits the send queue and the receive queue of a queue pair. MaxCompletions
-	// limits their sum.
-	MaxRequests    int
-	MaxCompletions int
-}
-
-// GID is an address of a port.
-type GID struct {
-	Index   int
-	Type    string // "RoCE v2", "RoCE v1" or "InfiniBand"
-	Address netip.Addr
-}
-
 var gidTypes = map[C.uint32_t]string{
 	C.IBV_GID_TYPE_IB:      "InfiniBand",
 	C.IBV_GID_TYPE_ROCE_V1: "RoCE v1",
 	C.IBV_GID_TYPE_ROCE_V2: "RoCE v2",
+}
+
+func transportName(transport C.enum_ibv_transport_type) string {
+	switch transport {
+	case C.IBV_TRANSPORT_IB:
+		return TransportIB
+	case C.IBV_TRANSPORT_IWARP:
+		return "iWARP"
+	}
+	return "another transport"
 }
 
 // Devices lists the ports of all devices. It may return both ports and an error.
@@ -132,6 +118,7 @@ func query(context *C.struct_ibv_context, name string, number int) (p Port, port
 	p = Port{
 		Device:         name,
 		Number:         number,
+		Transport:      transportName(context.device.transport_type),
 		State:          C.GoString(C.state_name(port.state)),
 		LID:            uint16(port.lid),
 		MTU:            128 << port.active_mtu,
@@ -291,7 +278,11 @@ func (d *Device) SetDeadline(t time.Time) error { return d.wakes.SetReadDeadline
 // grant no access to the memory of other queue pairs. Its methods may be called concurrently and
 // after Close.
 type QueuePair struct {
-	Local  End
+	Local End
+	// Inline is the largest write that Post copies. The NIC may read a longer write at any time
+	// until it completes.
+	Inline int
+
 	device *Device
 	mu     sync.RWMutex   // held exclusively by Connect and Close
 	pair   *C.struct_pair // nil when closed
@@ -321,7 +312,7 @@ func (d *Device) NewQueuePair(c Config) (*QueuePair, error) {
 			what, c.Sends, c.Receives, port.MaxRequests, port.MaxCompletions, c.Inline, len(c.Near)+len(c.Far)), err)
 	}
 
-	return &QueuePair{device: d, pair: pair, Local: End{
+	return &QueuePair{device: d, pair: pair, Inline: int(pair.inlined), Local: End{
 		GID:     port.GIDs[i].Address.As16(),
 		LID:     port.LID,
 		MTU:     port.MTU,

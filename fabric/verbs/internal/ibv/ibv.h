@@ -124,6 +124,15 @@ static void close_pair(struct pair *p) {
 	free(p);
 }
 
+// create_qp sets errno whenever it fails, which the driver bnxt_re does not if it refuses the capacities.
+static struct ibv_qp *create_qp(struct ibv_pd *pd, struct ibv_qp_init_attr *init) {
+	errno = 0;
+	struct ibv_qp *qp = verbs.ibv_create_qp(pd, init);
+	if (!qp && !errno)
+		errno = EINVAL;
+	return qp;
+}
+
 static struct pair *open_pair(struct ibv_comp_channel *channel, uint8_t port, void *near, size_t near_size, void *far, size_t far_size,
 		uint32_t sends, uint32_t receives, uint32_t inlined) {
 	struct ibv_qp_attr attr = {.qp_state = IBV_QPS_INIT, .port_num = port, .qp_access_flags = IBV_ACCESS_REMOTE_WRITE};
@@ -137,7 +146,7 @@ static struct pair *open_pair(struct ibv_comp_channel *channel, uint8_t port, vo
 	    (p->far = verbs.ibv_reg_mr(p->pd, far, far_size, 0)) &&
 	    // All requests complete at once when the connection fails.
 	    (p->cq = init.send_cq = init.recv_cq = verbs.ibv_create_cq(channel->context, sends + receives, NULL, channel, 0)) &&
-	    (p->qp = verbs.ibv_create_qp(p->pd, &init)) &&
+	    (p->qp = create_qp(p->pd, &init)) &&
 	    !(errno = verbs.ibv_modify_qp(p->qp, &attr, IBV_QP_STATE | IBV_QP_PKEY_INDEX | IBV_QP_PORT | IBV_QP_ACCESS_FLAGS)) &&
 	    !(errno = receive(p->qp, receives))) {
 		p->inlined = init.cap.max_inline_data;

@@ -2,8 +2,38 @@ package ibv
 
 import (
 	"fmt"
+	"net/netip"
 	"time"
 )
+
+// Active is the only port state in which a port carries traffic.
+const Active = "active"
+
+// TransportIB is the transport of InfiniBand and RoCE. Only its queue pairs can be connected by exchanging an [End].
+const TransportIB = "InfiniBand"
+
+// Port describes one port of an RDMA device.
+type Port struct {
+	Device string
+	Number int
+	// Transport is TransportIB, "iWARP" or "another transport".
+	Transport string
+	State     string // such as Active, "down" or "init" (no subnet manager)
+	LID       uint16
+	MTU       uint16
+	GIDs      []GID
+	// MaxRequests limits the send queue and the receive queue of a queue pair. MaxCompletions
+	// limits their sum.
+	MaxRequests    int
+	MaxCompletions int
+}
+
+// GID is an address of a port.
+type GID struct {
+	Index   int
+	Type    string // "RoCE v2", "RoCE v1" or "InfiniBand"
+	Address netip.Addr
+}
 
 // Config configures a queue pair.
 type Config struct {
@@ -15,8 +45,8 @@ type Config struct {
 	// two calls of Poll, and further ones are delayed.
 	Sends    int
 	Receives int
-	// Inline is the largest write that Post copies. The NIC may read a longer write at any time
-	// until it completes. Some NICs support only 96 or 48 bytes.
+	// Inline is the largest write that Post should copy. A driver may refuse that size, or grant
+	// another.
 	Inline int
 }
 
