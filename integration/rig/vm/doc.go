@@ -22,8 +22,8 @@
 //
 // The program runs as root, in a directory that contains the files in Config.Files. Files that it
 // writes to /out are copied back. The whole file system is in memory. The guest provides busybox,
-// ip, tc, rdma and ibv_devinfo. For example, "tc qdisc add dev host1 root netem loss 5%" makes a
-// link lossy. Each host's device has two queues for taprio, and the other end of its veth pair is
+// ip, tc, rdma, ibv_devinfo and ptp4l. For example, "tc qdisc add dev host1 root netem loss 5%" makes
+// a link lossy. Each host's device has two queues for taprio, and the other end of its veth pair is
 // portI. Package netns works in the guest too.
 //
 // # Separate machines
@@ -35,7 +35,7 @@
 // # Packages
 //
 // The machine is built from Debian 12 packages, which are downloaded from apt's configured mirrors
-// without root. They are unpacked into ~/.cache/raftdv (see [os.UserCacheDir]), take 200 MB, and are
+// without root. They are unpacked into ~/.cache/raftdv (see [os.UserCacheDir]), take 240 MB, and are
 // never installed. If they cannot be downloaded, Run returns guard.ErrUnavailable.
 //
 // A binary that calls [Run] also serves as the guest's init process, so it must call [Guest] before

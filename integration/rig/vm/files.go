@@ -18,15 +18,18 @@ var guestFiles = []string{
 	// busybox has its own ip, unshare and shell, but they lack features or call each other in
 	// preference to the real commands.
 	"bin/busybox", "bin/dash", "usr/bin/unshare", "usr/bin/nsenter", "bin/ip", "sbin/tc",
-	"usr/bin/rdma", "usr/bin/ibv_devinfo", "usr/bin/ibv_rc_pingpong",
+	"usr/bin/rdma", "usr/bin/ibv_devinfo", "usr/bin/ibv_rc_pingpong", "usr/sbin/ptp4l",
 	// These libraries are loaded with dlopen.
 	"usr/lib/x86_64-linux-gnu/libibverbs.so.1", "usr/lib/x86_64-linux-gnu/librdmacm.so.1", "lib/x86_64-linux-gnu/libgcc_s.so.1",
 	// These files provide the soft-RoCE driver for libibverbs.
 	"etc/libibverbs.d/rxe.driver", "usr/lib/x86_64-linux-gnu/libibverbs/librxe-rdmav34.so",
 }
 
+// systemdFiles lists the files that Config.Systemd adds to guestFiles.
+var systemdFiles = []string{"lib/systemd/systemd", "lib/systemd/system/sysinit.target", "lib/systemd/system/basic.target"}
+
 // libraryDirs lists the directories in which the packages install shared libraries.
-var libraryDirs = []string{"lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"}
+var libraryDirs = []string{"lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu/systemd"}
 
 // modules lists the kernel modules that the guest loads, together with their dependencies.
 var modules = []string{
@@ -98,11 +101,11 @@ func moduleDependencies(file string) ([]string, error) {
 	return nil, nil
 }
 
-// addFiles copies guestFiles and the kernel modules into the image. /usr is a symbolic link to /,
+// addFiles copies the named files and the kernel modules into the image. /usr is a symbolic link to /,
 // so each file has a single location regardless of its path in the package.
-func (m machine) addFiles(to *image) error {
+func (m machine) addFiles(to *image, names []string) error {
 	errs := []error{to.link("usr", "."), to.link("sbin", "bin"), to.link("lib64", "lib/x86_64-linux-gnu"), to.link("bin/sh", "dash")}
-	for _, name := range guestFiles {
+	for _, name := range names {
 		errs = append(errs, to.copy(guestName(name), m.path("root/"+name)), m.addLibraries(to, m.path("root/"+name)))
 	}
 	return errors.Join(append(errs, to.copy("modules", m.path("modules")))...)

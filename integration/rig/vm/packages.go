@@ -20,6 +20,7 @@ import (
 var packages = []string{
 	"qemu-system-x86", "linux-image-amd64", "xz-utils", "e2fsprogs",
 	"busybox-static", "dash", "util-linux", "iproute2", "ibverbs-utils", "ibverbs-providers", "librdmacm1", "libibverbs-dev",
+	"linuxptp", "systemd",
 }
 
 // A machine is a directory that contains the unpacked packages, the kernel and its modules.

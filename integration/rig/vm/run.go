@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -51,6 +52,9 @@ type Config struct {
 	// per instruction. Timings then do not depend on the host's load, and are reproducible except for
 	// randomness in the program and the kernel.
 	Counted bool
+	// Systemd adds /lib/systemd/systemd to the guest, with the targets that a service requires. The
+	// program can start it in a new PID namespace.
+	Systemd bool
 	// Server, if set, gives the guest a disk and a network that it shares with other guests. The guest
 	// then has no simulated hosts.
 	Server *Server
@@ -173,7 +177,11 @@ func (m machine) writeImage(name string, c Config) error {
 	if c.Server != nil {
 		j.Address = c.Server.Address()
 	}
-	errs := []error{m.addFiles(to), to.copy("init", self), m.addLibraries(to, self)}
+	names := guestFiles
+	if c.Systemd {
+		names = slices.Concat(guestFiles, systemdFiles)
+	}
+	errs := []error{m.addFiles(to, names), to.copy("init", self), m.addLibraries(to, self)}
 	if c.Program != Self && strings.Contains(c.Program, "/") {
 		j.Args[0] = "./" + filepath.Base(c.Program)
 		errs = append(errs, m.addLibraries(to, c.Program))
