@@ -44,7 +44,5 @@ spec:
               add: [SYS_PTRACE, DAC_READ_SEARCH, BPF, PERFMON] # BPF and PERFMON detect disk stalls
           volumeMounts:
             - {name: manifests, mountPath: /etc/kubernetes/manifests, readOnly: true}
-            - {name: tracing, mountPath: /sys/kernel/tracing, readOnly: true}
       volumes:
         - {name: manifests, hostPath: {path: /etc/kubernetes/manifests}}
-        - {name: tracing, hostPath: {path: /sys/kernel/tracing}}

@@ -83,7 +83,7 @@ func (p *process) waitsForDisk(thread uint32) (bool, error) {
 	if n, _ := fmt.Sscanf(string(text), "%d 0x%x", &number, &fd); n < 2 {
 		return false, nil
 	}
-	if !slices.ContainsFunc(calls, func(c call) bool { return c.number == number }) {
+	if !slices.Contains(calls, number) {
 		return false, nil
 	}
 	return p.isDataFile(fd)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 )
 
@@ -20,18 +21,8 @@ const (
 	minReported = 5 * time.Millisecond
 )
 
-// A call is a system call whose first argument is a file descriptor.
-type call struct {
-	name   string
-	number int
-}
-
-var calls = []call{
-	{name: "fsync", number: unix.SYS_FSYNC},
-	{name: "fdatasync", number: unix.SYS_FDATASYNC},
-	{name: "write", number: unix.SYS_WRITE},
-	{name: "pwrite64", number: unix.SYS_PWRITE64},
-}
+// calls lists the numbers of the watched system calls. The first argument of each is a file descriptor.
+var calls = []int{unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_WRITE, unix.SYS_PWRITE64}
 
 // A Watcher times the syncs of one process. It is not safe for concurrent use.
 type Watcher struct {
@@ -48,28 +39,26 @@ type Watcher struct {
 // Watch starts watching the syncs of the process pid, which is a PID in the caller's namespace. The
 // process may run in a child namespace, such as a container. A sync that is already in progress is
 // not detected. Errors wrap [ErrUnavailable].
-func Watch(pid int) (*Watcher, error) { return watch(pid, calls) }
-
-// Probe returns nil if [Watch] can work on this machine, which it tests by watching the calling
-// process. It does not check the permission to inspect other processes.
-func Probe() error {
-	w, err := watch(os.Getpid(), calls[:1])
-	if err != nil {
-		return err
-	}
-	return w.Close()
-}
-
-func watch(pid int, calls []call) (*Watcher, error) {
+func Watch(pid int) (*Watcher, error) {
 	w := &Watcher{}
-	if err := w.open(pid, calls); err != nil {
+	if err := w.open(pid); err != nil {
 		w.Close()
 		return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	return w, nil
 }
 
-func (w *Watcher) open(pid int, calls []call) (err error) {
+// Probe returns nil if [Watch] can work on this machine, which it tests by watching the calling
+// process. It does not check the permission to inspect other processes.
+func Probe() error {
+	w, err := Watch(os.Getpid())
+	if err != nil {
+		return err
+	}
+	return w.Close()
+}
+
+func (w *Watcher) open(pid int) (err error) {
 	w.began, err = ebpf.NewMap(&ebpf.MapSpec{
 		Name:       "raftdv_began",
 		Type:       ebpf.Hash,
@@ -88,12 +77,6 @@ func (w *Watcher) open(pid int, calls []call) (err error) {
 	}
 	w.closers = append(w.closers, w.process.dir)
 
-	tracefs, err := openTracefs()
-	if err != nil {
-		return err
-	}
-	defer tracefs.Close()
-
 	// Attach the exit program first, so that no call is recorded whose return would be missed.
 	for _, spec := range []*ebpf.ProgramSpec{onExit(w.process, w.began), onEnter(w.process, w.began)} {
 		program, err := ebpf.NewProgram(spec)
@@ -102,13 +85,11 @@ func (w *Watcher) open(pid int, calls []call) (err error) {
 		}
 		w.closers = append(w.closers, program)
 
-		for _, c := range calls {
-			event, err := attach(tracefs, spec.AttachTo+c.name, program)
-			if err != nil {
-				return err
-			}
-			w.closers = append(w.closers, event)
+		attached, err := link.AttachRawTracepoint(link.RawTracepointOptions{Name: spec.AttachTo, Program: program})
+		if err != nil {
+			return bpfError("attach to the tracepoint "+spec.AttachTo, err)
 		}
+		w.closers = append(w.closers, attached)
 	}
 	return nil
 }
@@ -149,8 +130,7 @@ func (w *Watcher) Oldest() (time.Duration, error) {
 	return oldest, nil
 }
 
-// Close detaches the eBPF programs, which takes a few tenths of a second. They are also detached
-// when the calling process exits.
+// Close detaches the eBPF programs. They are also detached when the calling process exits.
 func (w *Watcher) Close() (err error) {
 	for _, c := range slices.Backward(w.closers) {
 		err = errors.Join(err, c.Close())

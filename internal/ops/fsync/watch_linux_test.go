@@ -120,8 +120,9 @@ func tracing() []testenv.Requirement {
 			return err
 		}
 		defer m.Close()
-		const look = "mount -t tracefs tracefs $0; ls -d $0/events/syscalls"
-		if out, err := exec.Command("unshare", "--mount", "--pid", "--fork", "sh", "-c", look, tracefsPath).CombinedOutput(); err != nil {
+		const at = "/sys/kernel/tracing"
+		const look = "mount -t tracefs tracefs $0; ls -d $0/events/raw_syscalls"
+		if out, err := exec.Command("unshare", "--mount", "--pid", "--fork", "sh", "-c", look, at).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil

@@ -332,7 +332,7 @@ func (r *runner) watch(ctx context.Context) error {
 			r.input(func(o *core, now time.Duration) { o.setProcess(now, h) })
 		})
 
-		// Detaching the eBPF programs takes about a second, and the next process may already be running.
+		// Detaching the eBPF programs can be slow, and the next process may already be running.
 		r.group.Go(func() error {
 			p.close()
 			return nil
