@@ -42,6 +42,8 @@ type machine struct {
 	// command runs ip or tc and returns its output.
 	command func(ctx context.Context, name string, args ...string) ([]byte, error)
 	clock   func() (unix.Timex, error)
+	// cardClock returns how far a network device's clock is ahead of CLOCK_TAI.
+	cardClock func(device string) (time.Duration, error)
 }
 
 func thisMachine() *machine {
@@ -61,6 +63,8 @@ func thisMachine() *machine {
 		command:  runIproute,
 		clock:    readClock,
 		exchange: func(network string) error { return exchange(network, probeTimeout/2) },
+
+		cardClock: cardClockOffset,
 	}
 }
 

@@ -17,6 +17,10 @@ import (
 
 const reinstallRemedy = "run this member's tc command from raftdv schedule"
 
+// maxCardOffset is how far a card's clock may be from CLOCK_TAI. PTP keeps it far closer, and the clock of a card
+// that runs freely drifts this far within seconds.
+const maxCardOffset = 100 * time.Microsecond
+
 // A scheduledHost holds the configuration that the probes of a time-triggered network inspect.
 type scheduledHost struct {
 	priority int
@@ -75,8 +79,8 @@ func (h *scheduledHost) probes() []probe {
 			name:  taiClock,
 			about: "gates that follow a synchronized CLOCK_TAI",
 			check: h.eachDevice(checkClock),
-			remedy: "run ptp4l and phc2sys -a -r with a grandmaster that announces a valid UTC offset, " +
-				"and give taprio clockid CLOCK_TAI",
+			remedy: "run ptp4l on this device and phc2sys -a -r, with a grandmaster that announces " +
+				"currentUtcOffsetValid and timeTraceable; give a schedule in the kernel clockid CLOCK_TAI",
 		},
 	}
 }
@@ -244,6 +248,17 @@ func checkClock(m *machine, t taprio) (bool, string, error) {
 	case clock.Tai == 0:
 		// CLOCK_TAI then shows UTC, which shifts this member's slot against those of the others.
 		return false, "the offset of CLOCK_TAI from UTC is not set", nil
+	}
+
+	if t.Flags&fullOffload != 0 {
+		// These gates follow the card's clock, which may run freely while NTP sets the system's.
+		offset, err := m.cardClock(t.Device)
+		if err != nil {
+			return false, "", fmt.Errorf("the clock of %s was not checked: %w", t.Device, err)
+		}
+		if offset.Abs() > maxCardOffset {
+			return false, fmt.Sprintf("the card's clock is %v from CLOCK_TAI", offset.Abs()), nil
+		}
 	}
 	return true, fmt.Sprintf("synchronized, %d s ahead of UTC", clock.Tai), nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -29,6 +30,9 @@ type recordedHost struct {
 	clock    unix.Timex
 	clockErr error
 	opts     Options
+
+	cardOffset time.Duration
+	cardErr    error
 }
 
 // correctHost returns a host that passes all probes of a time-triggered network.
@@ -57,8 +61,9 @@ func (h *recordedHost) edit(program, from, to string) {
 
 func (h *recordedHost) report() (r Report) {
 	m := &machine{
-		files: fstest.MapFS{"sys/class/net/eth0/speed": {Data: []byte(h.speed)}},
-		clock: func() (unix.Timex, error) { return h.clock, h.clockErr },
+		files:     fstest.MapFS{"sys/class/net/eth0/speed": {Data: []byte(h.speed)}},
+		clock:     func() (unix.Timex, error) { return h.clock, h.clockErr },
+		cardClock: func(string) (time.Duration, error) { return h.cardOffset, h.cardErr },
 		command: func(_ context.Context, program string, _ ...string) ([]byte, error) {
 			output, ok := h.outputs[program]
 			if !ok {
@@ -79,6 +84,15 @@ func editing(program, from, to string) hostChange {
 	return func(h *recordedHost) { h.edit(program, from, to) }
 }
 
+// offloading moves the gates into a card, and sets the result of reading its clock.
+func offloading(offset time.Duration, err error) hostChange {
+	return func(h *recordedHost) {
+		h.edit("tc", `"clockid":"TAI"`, `"clockid":"invalid","flags":"0x2"`)
+		h.cardOffset = offset
+		h.cardErr = err
+	}
+}
+
 func TestCorrectSchedulePassesEveryProbe(t *testing.T) {
 	const unrelated = `[{"kind":"taprio","dev":"eth9","options":{"map":[0],"clockid":"REALTIME"}},` +
 		`{"kind":"htb","dev":"eth8","options":{"flags":["other type"]}},`
@@ -86,7 +100,8 @@ func TestCorrectSchedulePassesEveryProbe(t *testing.T) {
 	for name, change := range map[string]hostChange{
 		"as recorded":                    func(*recordedHost) {},
 		"unknown rate":                   func(h *recordedHost) { h.speed = "-1\n" },
-		"gates in the card":              editing("tc", `"clockid":"TAI"`, `"clockid":"invalid","flags":"0x2"`),
+		"gates in the card":              offloading(maxCardOffset, nil),
+		"unused clock in the card":       func(h *recordedHost) { h.cardOffset = time.Hour },
 		"other devices with other rules": editing("tc", "[", unrelated),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -160,6 +175,8 @@ func TestEachFaultOfAScheduleFailsOnlyItsProbe(t *testing.T) {
 		{taiClock, "CLOCK_REALTIME", editing("tc", `"TAI"`, `"REALTIME"`)},
 		{taiClock, "not synchronized", func(h *recordedHost) { h.clock.Status = unix.STA_UNSYNC }},
 		{taiClock, "is not set", func(h *recordedHost) { h.clock.Tai = 0 }},
+		{taiClock, "card's clock is 37s from", offloading(-37*time.Second, nil)},
+		{taiClock, "card's clock is 1ms from", offloading(time.Millisecond, nil)},
 	})
 }
 
@@ -168,6 +185,7 @@ func TestUnreadableScheduleIsUnknown(t *testing.T) {
 		{scheduleProbe, "parse the output of tc", editing("tc", "[", "")},
 		{vlanPriority, "ip was not found", func(h *recordedHost) { delete(h.outputs, "ip") }},
 		{taiClock, errUnexpected.Error(), func(h *recordedHost) { h.clockErr = errUnexpected }},
+		{taiClock, "eth0 was not checked", offloading(0, os.ErrPermission)},
 	})
 }
 
