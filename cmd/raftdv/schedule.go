@@ -18,10 +18,11 @@ func newScheduleCmd() *cobra.Command {
 		Short: "Compute the schedule of a time-triggered network (experimental)",
 		Long: `Schedule computes an IEEE 802.1Qbv schedule that gives each member of a cluster on one
 switch a slot for its raft traffic. It prints each member's ip and tc commands, the
-capacity, the worst-case delivery time of a vote without and with load, and whether an
-election then stays within three rounds. It also prints the largest value that reaches
-all members within a third of etcd's request timeout. A larger put, or concurrent puts
-that are larger together, can make requests time out and messages bypass the order.
+settings of ptp4l, the capacity, the worst-case delivery time of a vote without and with
+load, and whether an election then stays within three rounds. It also prints the largest
+value that reaches all members within a third of etcd's request timeout. A larger put, or
+concurrent puts that are larger together, can make requests time out and messages bypass
+the order.
 
 Schedule changes nothing and uses no network. It exits with code 1 if no schedule is fast
 enough for the default timers of etcd-dv. See docs/operators/time-triggered.md for what
@@ -57,6 +58,7 @@ the switch and the clocks must do.`,
 	flags.StringVar(&cfg.Device, "device", schedule.DefaultDevice, "network device with at least two transmit queues")
 	flags.IntVar(&cfg.VLAN, "vlan", schedule.DefaultVLAN, "ID of the VLAN for the peer URLs")
 	flags.IntVar(&cfg.Priority, "priority", schedule.DefaultPriority, "value of --dv-priority, and PCP in the VLAN tag")
+	flags.BoolVar(&cfg.Offload, "offload", false, "print commands that make the network card enforce the gates")
 	for _, name := range []string{"members", "rate", "clock-error"} {
 		cobra.CheckErr(cmd.MarkFlagRequired(name))
 	}

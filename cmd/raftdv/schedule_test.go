@@ -25,6 +25,14 @@ func TestSchedulePrintsBoundsAndCommandsOfEveryMember(t *testing.T) {
 	golden.Compare(t, "testdata/schedule.txt", text)
 }
 
+func TestSchedulePrintsCommandsForACardThatEnforcesTheGates(t *testing.T) {
+	text, err := runScheduleCmd("--members=2 --rate=1Gbit --clock-error=100us --offload")
+	if err != nil {
+		t.Fatal(err)
+	}
+	golden.Compare(t, "testdata/schedule-offload.txt", text)
+}
+
 func TestSchedulePrintsNoCommandsIfItRefuses(t *testing.T) {
 	for args, want := range map[string]string{
 		"--members=3 --rate=1Gbit":                                `"clock-error" not set`,

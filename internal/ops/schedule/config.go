@@ -47,6 +47,8 @@ type Config struct {
 	// Priority is the socket priority of raft's traffic, and its priority code point in the VLAN tag. The
 	// default is DefaultPriority.
 	Priority int
+	// Offload selects commands that make the network card enforce the gates, instead of the kernel.
+	Offload bool
 }
 
 // validate returns an error that lists every invalid field. The defaults must have been applied.

@@ -3,6 +3,7 @@ package schedule
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -61,6 +62,7 @@ func TestEveryAcceptedScheduleKeepsSendersApartAndMeetsTheTimers(t *testing.T) {
 
 				accepted++
 				checkCommands(t, s)
+				checkOffloadedCommands(t, s)
 				checkLargestValue(t, s)
 			}
 		}
@@ -98,6 +100,40 @@ func checkCommands(t *testing.T, s Schedule) {
 			t.Fatalf("%+v: other traffic leaves the switch at %v, after the end of the cycle", s, otherLeftSwitch)
 		}
 		previousEnd = raft.end
+	}
+}
+
+// checkOffloadedCommands checks that a card gets the same gates as the kernel, in entries that it can store. The limits
+// are those of tc_taprio_configure in stmmac_tc.c of Linux 6.12.
+func checkOffloadedCommands(t *testing.T, s Schedule) {
+	t.Helper()
+	const maxEntries, maxInterval = 63, 1<<20 - 1
+	offloaded := s
+	offloaded.Offload = true
+
+	for member := range s.Members {
+		entries := intervalsOf(t, offloaded.GateCommand(member))
+		var merged []interval
+		for _, i := range entries {
+			if length := i.end - i.start; length > maxInterval || length < s.Rate.timeFor(minFrameBytes) {
+				t.Fatalf("%+v: member %d has the interval %+v, which is too long or too short", s, member, i)
+			}
+			if last := len(merged) - 1; last >= 0 && merged[last].gates == i.gates {
+				merged[last].end = i.end
+			} else {
+				merged = append(merged, i)
+			}
+		}
+
+		if want := intervalsOf(t, s.GateCommand(member)); len(entries) > maxEntries || !slices.Equal(merged, want) {
+			t.Fatalf("%+v: member %d has the entries %+v, want at most %d that add up to %+v", s, member, entries, maxEntries, want)
+		}
+	}
+}
+
+func TestPTPWaitsLongerThanRaftsQueueTakes(t *testing.T) {
+	if ptpTimeout <= MaxLoadedDelivery {
+		t.Errorf("ptp4l waits %v, but its frame may be queued for %v", ptpTimeout, MaxLoadedDelivery)
 	}
 }
 
