@@ -1,6 +1,8 @@
 package etcdhook
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,6 +18,8 @@ const (
 	fileKey = "dv"
 	// listenKey is etcd's configuration key for the peer listeners.
 	listenKey = "listen-peer-urls"
+	// securitySuffix ends the keys of etcd's own maps.
+	securitySuffix = "-transport-security"
 )
 
 // FromConfigFile reads the settings in etcd's configuration file: those in the top-level map "dv", and the
@@ -23,11 +27,13 @@ const (
 // or misplaced setting is an error, and the returned error lists all problems. Of etcd's own keys, only
 // listen-peer-urls is read.
 func FromConfigFile(text []byte) (Settings, error) {
-	// Unlike a map, a MapSlice keeps repeated keys.
+	// A MapSlice keeps repeated keys, and a map gets the keys that "<<" merges in.
 	var file yaml.MapSlice
-	if err := yaml.Unmarshal(text, &file); err != nil {
+	var merged map[any]any
+	if err := cmp.Or(yaml.Unmarshal(text, &file), yaml.Unmarshal(text, &merged)); err != nil {
 		return Settings{}, fmt.Errorf("parse: %w", err)
 	}
+	file = withMerged(file, merged)
 
 	r := fileReader{
 		hasMap: slices.ContainsFunc(file, func(item yaml.MapItem) bool { return keyOf(item) == fileKey }),
@@ -36,7 +42,34 @@ func FromConfigFile(text []byte) (Settings, error) {
 	for _, item := range file {
 		r.readTop(item)
 	}
+	r.checkLaterDocuments(text)
 	return r.settings, errors.Join(r.errs...)
+}
+
+// withMerged adds to written the keys that only merged has, at every level. Both describe the same YAML map.
+func withMerged(written yaml.MapSlice, merged map[any]any) yaml.MapSlice {
+	var added yaml.MapSlice
+	for key, value := range merged {
+		i := slices.IndexFunc(written, func(item yaml.MapItem) bool { return item.Key == key })
+		inner, isMap := value.(map[any]any)
+
+		switch {
+		case i < 0 && isMap:
+			added = append(added, yaml.MapItem{Key: key, Value: withMerged(nil, inner)})
+		case i < 0:
+			added = append(added, yaml.MapItem{Key: key, Value: value})
+		case isMap && !repeats(written[i+1:], key):
+			own, _ := written[i].Value.(yaml.MapSlice)
+			written[i].Value = withMerged(own, inner)
+		}
+	}
+
+	slices.SortFunc(added, func(a, b yaml.MapItem) int { return cmp.Compare(keyOf(a), keyOf(b)) })
+	return append(written, added...)
+}
+
+func repeats(items yaml.MapSlice, key any) bool {
+	return slices.ContainsFunc(items, func(item yaml.MapItem) bool { return item.Key == key })
 }
 
 // A fileReader collects the settings and the problems of one file.
@@ -47,7 +80,25 @@ type fileReader struct {
 	errs     faults.List
 }
 
-func keyOf(item yaml.MapItem) string { return strings.ToLower(fmt.Sprint(item.Key)) }
+// keyOf returns a key in lower case. A file that was joined from several can have a byte-order mark before any key.
+func keyOf(item yaml.MapItem) string {
+	return strings.ToLower(strings.TrimPrefix(fmt.Sprint(item.Key), "\ufeff"))
+}
+
+// checkLaterDocuments reports settings outside the file's first YAML document.
+func (r *fileReader) checkLaterDocuments(text []byte) {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	for first := true; ; first = false {
+		var document yaml.MapSlice
+		if decoder.Decode(&document) != nil {
+			return // The file has ended, or goes on with text that etcd ignores too.
+		}
+		for _, item := range document {
+			r.errs.AddIf(!first && isOurs(keyOf(item)),
+				"%s follows a line ---, where etcd stops reading: remove that line", keyOf(item))
+		}
+	}
+}
 
 // readTop reads a top-level item. etcd ignores unknown keys, so a setting in the wrong place would go unnoticed.
 func (r *fileReader) readTop(item yaml.MapItem) {
@@ -79,15 +130,28 @@ func (r *fileReader) readTop(item yaml.MapItem) {
 
 	default:
 		for _, nested := range inner {
-			r.errs.AddIf(isOurs(keyOf(nested)), "%s is in the map %s: remove its indentation", keyOf(nested), key)
+			name := keyOf(nested)
+			_, isOption := findOption(name)
+			r.errs.AddIf(isOurs(name), "%s is in the map %s: remove its indentation", name, key)
+			r.errs.AddIf(isOption && strings.HasSuffix(key, securitySuffix),
+				"%s is in the map %s: move it to the map %s", name, key, fileKey)
 		}
 	}
 }
 
-// isOurs reports whether a key is meant for raftdv, even if it is spelled like a flag or a variable.
+// isOurs reports whether a key is meant for raftdv, even if it is spelled like a flag, a variable, a field or one of
+// the programs.
 func isOurs(key string) bool {
-	words := strings.FieldsFunc(strings.TrimPrefix(key, "etcd_"), func(c rune) bool { return strings.ContainsRune("-_.", c) })
-	return len(words) > 0 && words[0] == fileKey
+	words := strings.FieldsFunc(key, func(c rune) bool { return strings.ContainsRune("-_.", c) })
+	if len(words) > 1 && words[0] == "etcd" {
+		words = words[1:]
+	}
+	if len(words) == 0 {
+		return false
+	}
+
+	isField := func(o option) bool { return words[0] == fileKey+strings.ReplaceAll(o.name, "-", "") }
+	return words[0] == fileKey || words[0] == "raftdv" || slices.ContainsFunc(options, isField)
 }
 
 // read sets the option name, whose key has the given prefix in messages.
@@ -121,6 +185,8 @@ func findOption(name string) (option, bool) {
 // unquoted on as true.
 func (o option) fromYAML(v any) (string, error) {
 	switch v := v.(type) {
+	case nil:
+		return "", errors.New("has no value: give it one, or remove it")
 	case string:
 		return v, nil
 	case int, float64:
