@@ -142,31 +142,49 @@ func fromConfig(path string) (Settings, error) {
 	return s, nil
 }
 
-// setFromFile sets the flags for a map of the file, whose names begin with prefix. etcd ignores the case of keys.
+// setFromFile sets the flags for a map of the file, whose keys fileFlags lists with the given prefix. etcd ignores
+// the case of keys.
 func (s Settings) setFromFile(prefix string, values map[string]any) {
-	for name, value := range values {
-		name = strings.ToLower(name)
-		if strings.HasPrefix(name, "allowed-") {
-			// For example, the flag for allowed-cn is --peer-cert-allowed-cn.
-			name = "cert-" + name
-		}
+	for key, value := range values {
+		key = prefix + strings.ToLower(key)
 
 		switch value := value.(type) {
 		case nil:
 		case map[string]any:
-			if prefix, ok := sectionPrefixes[name]; ok {
-				s.setFromFile(prefix, value)
-			}
+			s.setFromFile(key+".", value)
 		case []any:
-			s.set(prefix+name, strings.ReplaceAll(strings.TrimSpace(fmt.Sprintln(value...)), " ", ","))
+			s.set(fileFlags[key], strings.ReplaceAll(strings.TrimSpace(fmt.Sprintln(value...)), " ", ","))
 		default:
-			s.set(prefix+name, fmt.Sprint(value))
+			s.set(fileFlags[key], fmt.Sprint(value))
 		}
 	}
 }
 
-// sectionPrefixes holds the prefix of the flags that each map of the file stands for.
-var sectionPrefixes = map[string]string{"client-transport-security": "", "peer-transport-security": "peer-"}
+// fileFlags holds the flag that each key of the file stands for. etcd ignores the flags' own names for TLS files.
+var fileFlags = map[string]string{
+	"name":             "name",
+	"election-timeout": "election-timeout",
+	"tls-max-version":  "tls-max-version",
+
+	"listen-peer-urls":        "listen-peer-urls",
+	"listen-client-urls":      "listen-client-urls",
+	"listen-client-http-urls": "listen-client-http-urls",
+	"listen-metrics-urls":     "listen-metrics-urls",
+
+	"client-transport-security.cert-file":       "cert-file",
+	"client-transport-security.key-file":        "key-file",
+	"client-transport-security.trusted-ca-file": "trusted-ca-file",
+
+	"peer-transport-security.cert-file":                    "peer-cert-file",
+	"peer-transport-security.key-file":                     "peer-key-file",
+	"peer-transport-security.client-cert-file":             "peer-client-cert-file",
+	"peer-transport-security.client-key-file":              "peer-client-key-file",
+	"peer-transport-security.trusted-ca-file":              "peer-trusted-ca-file",
+	"peer-transport-security.allowed-cn":                   "peer-cert-allowed-cn",
+	"peer-transport-security.allowed-hostname":             "peer-cert-allowed-hostname",
+	"peer-transport-security.client-cert-auth":             "peer-client-cert-auth",
+	"peer-transport-security.skip-client-san-verification": skipSANFlag,
+}
 
 // FromManifest reads the settings from the static pod manifest of kubeadm or RKE2. If the manifest
 // refers to a configuration file, that file must be visible at the same path.

@@ -2,6 +2,7 @@ package sidecar
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -71,6 +72,28 @@ func TestConfigFileMeansWhatItMeansToEtcd(t *testing.T) {
 		if err != nil || !s.enabled("peer-client-cert-auth") || s.get("election-timeout") != "2000000" {
 			t.Errorf("%q: got %v, %v", text, s, err)
 		}
+	}
+}
+
+// RKE2 and k3s write an etcd-arg at the top of the file, even if etcd reads it only in a map.
+func TestConfigFileKeysThatEtcdIgnoresAreIgnored(t *testing.T) {
+	const text = `
+peer-client-cert-auth: true
+peer-crl-file: /ignored.crl
+trusted-ca-file: /ignored.crt
+tls-max-version: TLS1.3
+client-transport-security: {name: ignored}
+peer-transport-security: {cert-file: /peer.crt, crl-file: /ignored.crl}
+`
+	path := filepath.Join(t.TempDir(), "etcd.yaml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	got, err := fromConfig(path)
+	want := Settings{"peer-cert-file": "/peer.crt", "tls-max-version": "TLS1.3"}
+	if err != nil || !maps.Equal(got, want) {
+		t.Errorf("got %v, %v, want %v", got, err, want)
 	}
 }
 
