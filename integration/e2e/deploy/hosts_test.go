@@ -83,19 +83,30 @@ func initialCluster(n *hosts.Network, scheme string) string {
 	return strings.Join(peers, ",")
 }
 
-// certificateDir is where the examples for systemd and Docker expect certificates.
-const certificateDir = "/etc/etcd-dv"
+const (
+	// certificateDir is where the examples for systemd and Docker expect certificates.
+	certificateDir = "/etc/etcd-dv"
+	// issuedDir is where an operator keeps certificates before installing them.
+	issuedDir = "/root/issued"
+)
 
-// installCertificates gives each host its own certificate, in files that only root can read.
-func installCertificates(t *testing.T, n *hosts.Network) {
+// installCertificates gives each host its own certificate in certificateDir, and returns their issuer.
+func installCertificates(t *testing.T, n *hosts.Network) *testcert.Authority {
 	t.Helper()
 	authority := testcert.NewAuthority("deployment")
 	for _, h := range n.Hosts {
-		files := authority.Files(t, h.Addr, "127.0.0.1")
-		h.Copy(t, files.TrustedCAFile, certificateDir+"/ca.crt")
-		for _, use := range []string{"server", "peer"} {
-			h.Copy(t, files.CertFile, certificateDir+"/"+use+".crt")
-			h.Copy(t, files.KeyFile, certificateDir+"/"+use+".key")
-		}
+		issueCertificates(t, h, authority, certificateDir)
+	}
+	return authority
+}
+
+// issueCertificates writes a new certificate for h to dir, in files that only root can read.
+func issueCertificates(t *testing.T, h *hosts.Host, authority *testcert.Authority, dir string) {
+	t.Helper()
+	files := authority.Files(t, h.Addr, "127.0.0.1")
+	h.Copy(t, files.TrustedCAFile, dir+"/ca.crt")
+	for _, use := range []string{"server", "peer"} {
+		h.Copy(t, files.CertFile, dir+"/"+use+".crt")
+		h.Copy(t, files.KeyFile, dir+"/"+use+".key")
 	}
 }

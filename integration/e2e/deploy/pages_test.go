@@ -12,12 +12,14 @@ import (
 
 // These files contain the instructions that the tests follow.
 const (
-	installPage    = "docs/operators/install.md"
-	kubernetesPage = "docs/operators/kubernetes.md"
-	messagesPage   = "docs/operators/messages.md"
-	networkPage    = "docs/operators/network.md"
-	sidecarPage    = "docs/operators/sidecar.md"
-	switchingPage  = "docs/operators/switching.md"
+	changelog       = "CHANGELOG.md"
+	installPage     = "docs/operators/install.md"
+	kubernetesPage  = "docs/operators/kubernetes.md"
+	maintenancePage = "docs/operators/maintenance.md"
+	messagesPage    = "docs/operators/messages.md"
+	networkPage     = "docs/operators/network.md"
+	sidecarPage     = "docs/operators/sidecar.md"
+	switchingPage   = "docs/operators/switching.md"
 )
 
 // read returns the text of a file of the repository.

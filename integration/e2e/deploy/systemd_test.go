@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/raftdv/dv/integration/rig/hosts"
+	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -75,18 +75,24 @@ func TestExistingUnitSwitchesToEtcdDVAndBack(t *testing.T) {
 }
 
 // installUnit installs and configures etcd-dv.service with TLS on each host.
-func installUnit(t *testing.T, n *hosts.Network) []member {
+func installUnit(t *testing.T, n *hosts.Network, authority *testcert.Authority) []member {
 	t.Helper()
-	installCertificates(t, n)
-	comment := extract(t, "integration/deploy/systemd/etcd-dv.default", `(#   \[Service\]\n(?:#   .*\n)+)`)
-
 	for _, h := range n.Hosts {
-		makeInstall(t, h)
-		h.Run(t, documented(t, installPage, "etcd-dv.default /etc/default"))
-		h.Run(t, "sed -i '/_NAME=/s/m1/"+h.Name+"/; /_URLS=/s/10.0.0.11/"+h.Addr+"/' /etc/default/etcd-dv")
-		addDropIn(t, h, "override", strings.ReplaceAll(comment, "#   ", ""))
+		issueCertificates(t, h, authority, issuedDir)
+		h.Run(t, documented(t, installPage, "useradd"))
+		h.Run(t, "cd "+issuedDir+" && "+documented(t, installPage, "ca.crt server.crt"))
+		configureUnit(t, h)
 	}
 	return hostMembers(n, withTLS(certificateDir))
+}
+
+// configureUnit installs etcd-dv.service and its settings, but no certificates.
+func configureUnit(t *testing.T, h *hosts.Host) {
+	t.Helper()
+	makeInstall(t, h)
+	h.Run(t, documented(t, installPage, "etcd-dv.default /etc/default"))
+	h.Run(t, "sed -i '/_NAME=/s/m1/"+h.Name+"/; /_URLS=/s/10.0.0.11/"+h.Addr+"/' /etc/default/etcd-dv")
+	h.Run(t, documented(t, installPage, "systemctl daemon-reload"))
 }
 
 func addDropIn(t *testing.T, h *hosts.Host, name, text string) {
@@ -110,7 +116,7 @@ func enableUnit(t *testing.T, n *hosts.Network) {
 func TestUnitRunsClusterBehindFirewall(t *testing.T) {
 	t.Parallel()
 	n := boot(t, 3)
-	members := installUnit(t, n)
+	members := installUnit(t, n, testcert.NewAuthority("deployment"))
 	for _, h := range n.Hosts {
 		h.WriteFile(t, "/etc/nftables.conf", extract(t, networkPage, "(?s)```nft\n(.*?)```"))
 		h.Run(t, "nft -f /etc/nftables.conf")
@@ -160,7 +166,7 @@ func TestUnitPermitsSharedMemory(t *testing.T) {
 	shared := t.TempDir()
 	must(t, os.Chmod(shared, 0o777|os.ModeSticky))
 	n := boot(t, 3, hosts.Mount{Source: shared, Target: "/shared", Writable: true})
-	members := installUnit(t, n)
+	members := installUnit(t, n, testcert.NewAuthority("deployment"))
 	for _, h := range n.Hosts {
 		h.Run(t, "sed -i 's|^ETCD_DV_FABRICS=.*|ETCD_DV_SHM_DIR=/shared/dv|' /etc/default/etcd-dv")
 		addDropIn(t, h, "shared", "[Service]\nReadWritePaths=/shared\n")
