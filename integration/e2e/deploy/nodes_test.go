@@ -94,6 +94,14 @@ func bootNodes(t *testing.T, count int) *hosts.Network {
 // contains the given program of the hosts. The rest of the control plane runs on the first node.
 func startKubernetes(t *testing.T, etcd string) (*hosts.Network, []member) {
 	t.Helper()
+	n := prepareKubernetes(t, etcd)
+	startKubelets(t, n)
+	return n, hostMembers(n, withTLS(etcdPKI))
+}
+
+// prepareKubernetes boots the nodes of startKubernetes, and writes their static pods' manifests.
+func prepareKubernetes(t *testing.T, etcd string) *hosts.Network {
+	t.Helper()
 	n := bootNodes(t, 3)
 	first := n.Hosts[0]
 	imageOf := func(component string) string {
@@ -109,14 +117,20 @@ func startKubernetes(t *testing.T, etcd string) (*hosts.Network, []member) {
 		packImage(t, h, imageOf("etcd"), "etcd", etcd)
 		initPhases(t, h, "etcd local")
 	}
+	return n
+}
+
+// startKubelets starts the nodes of prepareKubernetes, and waits until they are ready.
+func startKubelets(t *testing.T, n *hosts.Network) {
+	t.Helper()
 	for _, h := range n.Hosts {
 		h.Run(t, "systemctl start kubelet")
 	}
 
+	first := n.Hosts[0]
 	first.LogOnFailure(t, "kubectl get nodes,pods --all-namespaces --output=wide; kubectl events -A | tail -20")
 	first.Await(t, "curl -fsS --insecure https://127.0.0.1:6443/readyz")
 	first.Await(t, "kubectl wait --for=condition=Ready node m1 m2 m3")
-	return n, hostMembers(n, withTLS(etcdPKI))
 }
 
 // copyPrograms installs commands of this machine on a host.

@@ -25,17 +25,14 @@ spec:
         - matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%[1]s]}]
 `
 
-func TestStatefulSetSwitchesToStockEtcdAndBack(t *testing.T) {
-	t.Parallel()
-	const stockImage = "localhost/stock/etcd:1"
-
-	n, _ := startKubernetes(t, "/usr/bin/etcd")
+// startStatefulSet applies the sample StatefulSet, and returns its members once they use UDP.
+func startStatefulSet(t *testing.T, n *hosts.Network) []member {
+	t.Helper()
 	first := n.Hosts[0]
 	first.Run(t, "systemd-run --setenv=HOME "+testdata+"/cluster-dns "+first.Addr)
 
 	var members []member
 	for i, h := range n.Hosts {
-		packImage(t, h, stockImage, "etcd", "/usr/bin/etcd /usr/bin/etcdctl")
 		h.WriteFile(t, "/root/volume.yaml", fmt.Sprintf(localVolume, h.Name))
 		h.Run(t, "kubectl apply -f /root/volume.yaml")
 
@@ -47,6 +44,19 @@ func TestStatefulSetSwitchesToStockEtcdAndBack(t *testing.T) {
 	first.Run(t, "cd /src && "+documented(t, statefulSetFile, "apply"))
 	awaitRollout(t, first, image)
 	awaitRoute(t, members, "udp")
+	return members
+}
+
+func TestStatefulSetSwitchesToStockEtcdAndBack(t *testing.T) {
+	t.Parallel()
+	const stockImage = "localhost/stock/etcd:1"
+
+	n, _ := startKubernetes(t, "/usr/bin/etcd")
+	first := n.Hosts[0]
+	for _, h := range n.Hosts {
+		packImage(t, h, stockImage, "etcd", "/usr/bin/etcd /usr/bin/etcdctl")
+	}
+	members := startStatefulSet(t, n)
 	put(t, members, "before")
 
 	setImage := documented(t, switchingPage, "set image")

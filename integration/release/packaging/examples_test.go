@@ -159,6 +159,7 @@ func TestInvalidExamplesAreRejected(t *testing.T) {
 		"unknown mode in drop-in": {dropIn, "PrivateDevices=no", "Environment=ETCD_DV_MODE=atuo", `dv-mode="atuo" is unknown`},
 		"script syntax error":     {array, "dir=${2:?", "dir=$(${2:?", "array.sbatch"},
 		"unknown fabric in patch": {rdma, "value: verbs", "value: verb", `"verb" is unknown`},
+		"unknown flag in patch":   {rdma, "--listen-peer-urls", "--listen-peers", "not defined: -listen-peers"},
 		"unknown flag in drop-in": {
 			dropIn,
 			"etcd-dv-verbs $DAEMON_ARGS",

@@ -19,6 +19,8 @@ import (
 type Var struct {
 	Name  string
 	Value string
+	// Patch is "delete" if a patch of a Kubernetes object removes the variable.
+	Patch string `yaml:"$patch"`
 }
 
 // A ProcessSpec describes how an example starts a process.
@@ -26,6 +28,7 @@ type ProcessSpec struct {
 	File    string
 	Name    string
 	Command []string // empty for the image's default command
+	Args    []string // follow the command
 	Env     []Var
 }
 
@@ -69,8 +72,8 @@ func newFlagTable() *flagTable {
 // variables, invalid values, and an initial cluster that does not include the member itself.
 func CheckProcessSpec(s ProcessSpec) error {
 	t := newFlagTable()
-	errs := []error{t.checkCommand(s.Command)}
-	env, err := expand(s.Env)
+	errs := []error{t.checkCommand(s.Command), t.checkFlags(s.Args)}
+	env, err := expand(slices.DeleteFunc(slices.Clone(s.Env), func(v Var) bool { return v.Patch == "delete" }))
 	errs = append(errs, err)
 	for _, v := range env {
 		errs = append(errs, t.checkVariable(v))
@@ -89,7 +92,11 @@ func (t *flagTable) checkCommand(args []string) error {
 	if program := args[0][strings.LastIndex(args[0], "/")+1:]; !slices.Contains(serverCommands, program) {
 		return fmt.Errorf("%q is not a server command: want one of %s", args[0], strings.Join(serverCommands, ", "))
 	}
-	if err := t.flags.Parse(args[1:]); err != nil {
+	return t.checkFlags(args[1:])
+}
+
+func (t *flagTable) checkFlags(args []string) error {
+	if err := t.flags.Parse(args); err != nil {
 		return err
 	}
 	if t.flags.NArg() > 0 {
