@@ -165,6 +165,7 @@ var fileFlags = map[string]string{
 	"name":             "name",
 	"election-timeout": "election-timeout",
 	"tls-max-version":  "tls-max-version",
+	oldSkipSANFlag:     oldSkipSANFlag,
 
 	"listen-peer-urls":        "listen-peer-urls",
 	"listen-client-urls":      "listen-client-urls",
