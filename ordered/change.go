@@ -30,16 +30,19 @@ type change struct {
 	member fabric.MemberID
 	add    bool
 	url    string
+	// isRefused is set by the caller once the process at the newcomer's URL has refused this member as no peer.
+	isRefused bool
 
 	// done reports that the change has ended with err. Until then, err says what it is waiting for.
 	done bool
 	err  error
 
-	epoch     uint64        // of the voters that it changes, or zero until a view has been confirmed
-	heardAt   time.Duration // when the newcomer was last known to run
-	retryAt   time.Duration // the earliest time for the next attempt
-	endedView bool          // whether it has ended a view because the confirmation was overdue
-	attempt   changeAttempt
+	epoch      uint64        // of the voters that it changes, or zero until a view has been confirmed
+	introduced bool          // see changer.introduce
+	heardAt    time.Duration // when the newcomer was last known to run
+	retryAt    time.Duration // the earliest time for the next attempt
+	endedView  bool          // whether it has ended a view because the confirmation was overdue
+	attempt    changeAttempt
 }
 
 // A changeAttempt is the progress of a change in one view and with one process of the newcomer.
@@ -68,11 +71,12 @@ func (c *change) applyTo(cfg *viewchange.Config) *viewchange.Config {
 
 // A change waits for these reasons.
 var (
-	errAwaitsView     = errors.New("this member is not in a working view")
-	errAwaitsCommit   = errors.New("the present voters have not committed anything yet")
-	errAwaitsNewcomer = errors.New("the new member has not answered")
-	errAwaitsState    = errors.New("too few of the new voters have caught up and are linked to this member")
-	errAwaitsDecision = errors.New("the voters have not decided and saved the change")
+	errAwaitsView         = errors.New("this member is not in a working view")
+	errAwaitsCommit       = errors.New("the present voters have not committed anything yet")
+	errAwaitsNewcomer     = errors.New("the new member has not answered")
+	errAwaitsIntroduction = errors.New("the new member does not know this one yet")
+	errAwaitsState        = errors.New("too few of the new voters have caught up and are linked to this member")
+	errAwaitsDecision     = errors.New("the voters have not decided and saved the change")
 )
 
 func refused(format string, args ...any) error {
@@ -189,6 +193,8 @@ func (c *changer) advance(ch *change) error {
 	switch {
 	case err != nil && !c.endpoint.Barrier().CanSend():
 		return errAwaitsView // A refusal could be false, because the next view may have the newcomer.
+	case err == errAwaitsIntroduction:
+		return c.introduce(ch, cfg)
 	case err != nil:
 		return err
 	case !ch.attempt.confirmed:
@@ -212,17 +218,36 @@ func (c *changer) findNewcomer(ch *change, cfg *viewchange.Config) (process, err
 	b := c.membership.beaconOf(ch.member)
 	patience := c.membership.stalls(newcomerStalls)
 	switch {
+	case b == nil && ch.isRefused && !ch.introduced:
+		return process{}, errAwaitsIntroduction
 	case b == nil && c.now.Mono-ch.heardAt < patience:
 		return process{}, errAwaitsNewcomer
+	case b == nil && ch.isRefused:
+		return process{}, fmt.Errorf("%w: member %v refuses this member, and has not learned of it from another "+
+			"voter within %v; list this member in its Network.Peers", ErrNotRunning, ch.member, patience)
 	case b == nil:
 		return process{}, fmt.Errorf("%w: member %v has not answered for %v; start it first, "+
-			"with this member among its peers and with the same ClusterID", ErrNotRunning, ch.member, patience)
+			"with a running voter among its peers and with the same ClusterID", ErrNotRunning, ch.member, patience)
 	case b.mode != c.cfg.mode:
 		return process{}, refused("member %v has %v, but the group has %v", ch.member, b.mode, c.cfg.mode)
 	}
 
 	ch.heardAt = c.now.Mono
 	return process{member: ch.member, incarnation: b.incarnation}, nil
+}
+
+// introduce spreads the address of a newcomer that does not list this member as a peer. The voter that it does list
+// then connects to it, and tells it the addresses of the others; see membership.meetVoters.
+func (c *changer) introduce(ch *change, cfg *viewchange.Config) error {
+	// With outdated voters, this member could replace the address of one that has been added meanwhile.
+	if !ch.attempt.confirmed {
+		return c.confirm(ch)
+	}
+
+	c.spreadAddress(ch, ch.applyTo(cfg))
+	ch.introduced = true
+	ch.heardAt = c.now.Mono
+	return errAwaitsNewcomer
 }
 
 // confirm sends the message of step 1.
@@ -326,9 +351,14 @@ func (c *changer) invite(ch *change, next *viewchange.Config) {
 		return
 	}
 
-	earlier := m.own.addresses.lookup(ch.member)
-	m.learn(address{member: ch.member, url: ch.url, epoch: next.Epoch, attempt: earlier.attempt + 1})
+	c.spreadAddress(ch, next)
 	m.invite(ch.attempt.newcomer)
+}
+
+// spreadAddress makes all members connect to the newcomer that next is to add.
+func (c *changer) spreadAddress(ch *change, next *viewchange.Config) {
+	earlier := c.membership.own.addresses.lookup(ch.member)
+	c.membership.learn(address{member: ch.member, url: ch.url, epoch: next.Epoch, attempt: earlier.attempt + 1})
 }
 
 // isReady reports whether the group can rely on a present voter after the change, even if all members restart.

@@ -27,7 +27,7 @@ type Config struct {
 	Dir string
 
 	// Network connects the members over udp, TCP, shared memory or RDMA. Its Peers must list this member, and
-	// at least one voter if Dir is empty. The member learns and stores the URLs of the other voters, but Peers
+	// a running voter if Dir is empty. The member learns and stores the URLs of the other voters, but Peers
 	// takes precedence. If a voter does not answer there, the member also tries the URL that was passed to
 	// AddVoter. Network's Logger also receives view changes and errors. If TLS is set, it must authenticate both
 	// ends.

@@ -115,8 +115,9 @@
 // # Members
 //
 // The members of a group are its voters, and it works while a majority of them does. A group begins with one:
-// call [Found] once, before that member's first Open. Then open each further member on an empty directory, and
-// call [Group.AddVoter] at any voter. To replace a dead member, open the new one, and call at any voter:
+// call [Found] once, before that member's first Open. Then open each further member on an empty directory, with
+// a running voter in its Network.Peers, and call [Group.AddVoter] at any voter. To replace a dead member, open
+// the new one in the same way, and call at any voter:
 //
 //	err := g.RemoveVoter(ctx, 3)
 //	if err == nil {

@@ -51,6 +51,7 @@ type Group struct {
 	archiveWriters atomic.Int32
 
 	events    eventQueue
+	refusals  refusals
 	saves     chan []byte    // view state waiting to be written; capacity 1
 	logWrites chan *logWrite // capacity 1
 	stop      chan struct{}

@@ -2,15 +2,20 @@ package ordered
 
 import (
 	"bytes"
+	"errors"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // handler implements fabric.Handler by queuing the port's callbacks as inputs to the group.
 type handler struct {
-	loop   *loop
-	events *eventQueue
+	loop     *loop
+	events   *eventQueue
+	refusals *refusals
 }
+
+var _ network.ProcessWatcher = handler{}
 
 // Deliver implements fabric.Handler. It blocks while the queues are full.
 func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
@@ -82,4 +87,14 @@ func (h handler) Resolve(settled []fabric.Resolution) {
 // Link implements fabric.Handler.
 func (h handler) Link(peer fabric.MemberID, state fabric.LinkState) {
 	h.loop.input(input{kind: inputLink, from: peer, up: state.Up})
+}
+
+// Exited implements network.ProcessWatcher. It does nothing, because the peer's link goes down too.
+func (h handler) Exited(fabric.MemberID) {}
+
+// Unavailable implements network.ProcessWatcher.
+func (h handler) Unavailable(peer fabric.MemberID, why error) {
+	if errors.Is(why, network.ErrUnknownMember) {
+		h.refusals.add(peer)
+	}
 }

@@ -32,6 +32,8 @@ type membership struct {
 	links uint64 // value of Endpoint.LinkChanges when it was sent
 	heard map[fabric.MemberID]heardBeacon
 
+	contacts addressBook // see meetVoters
+
 	invited      process // the newcomer that the local member invites, if any
 	settledEpoch uint64  // see standing
 	wasVoter     bool    // whether this process has been able to vote since it was last invited
@@ -112,6 +114,9 @@ func (m *membership) receive(from fabric.MemberID, b *beacon) {
 	if isInvited || m.mustTrust(b.view) {
 		m.endpoint.Trust(m.now, b.view)
 	}
+	if m.latest().Origin == 0 && b.view.Origin != 0 {
+		m.meetVoters(b)
+	}
 	if b.view.Origin == 0 || b.view.Origin != m.latest().Origin {
 		return
 	}
@@ -124,6 +129,16 @@ func (m *membership) receive(from fabric.MemberID, b *beacon) {
 	// The invitation stays in the beacons until the addition is settled, but ends when it is decided.
 	if isInvited && !m.isVoterIn(b.view) && b.view.Config.Epoch == m.latest().Config.Epoch {
 		m.enroll()
+	}
+}
+
+// meetVoters connects a member without a group to the voters that a peer knows, so that any of them can invite it.
+// It neither stores their addresses nor passes them on, because it may yet join another group.
+func (m *membership) meetVoters(b *beacon) {
+	for _, a := range b.addresses {
+		if m.contacts.add(a, &b.view.Config) {
+			m.out.peers = append(m.out.peers, peerURL{member: a.member, url: a.url})
+		}
 	}
 }
 

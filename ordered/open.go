@@ -100,7 +100,7 @@ const protocol = "ordered-2"
 
 // openPort opens the port on which the group runs.
 func (g *Group) openPort(incarnation uint64) (fabric.Port, error) {
-	h := handler{loop: &g.loop, events: &g.events}
+	h := handler{loop: &g.loop, events: &g.events, refusals: &g.refusals}
 	if g.cfg.Attach != nil {
 		return g.cfg.Attach(h, incarnation)
 	}

@@ -13,6 +13,18 @@ import (
 
 var errOwnPort = errors.New("ordered: the group runs on a port from Attach: change the peers of that port")
 
+// refusals is the set of peers that have refused a dial because they do not know this member. It is safe for
+// concurrent use.
+type refusals struct{ peers sync.Map }
+
+func (r *refusals) add(id fabric.MemberID)    { r.peers.Store(id, nil) }
+func (r *refusals) forget(id fabric.MemberID) { r.peers.Delete(id) }
+
+func (r *refusals) contains(id fabric.MemberID) bool {
+	_, ok := r.peers.Load(id)
+	return ok
+}
+
 // A peerTable connects a mesh to the peers that the application names, and to those that the service learns of.
 // It is safe for concurrent use.
 type peerTable struct {

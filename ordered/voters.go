@@ -11,9 +11,9 @@ import (
 )
 
 // AddVoter adds a member to the group. Call it at any one voter. The new member must be running on an empty
-// directory, or on the one with which it has stopped with ErrRemoved, and must list this member in Network.Peers.
-// The members tell each other its URL and store it. Leave url empty if all of them list it in Network.Peers, or
-// use Attach. The ID of a removed member may be used again.
+// directory, or on the one with which it has stopped with ErrRemoved, and must list a running voter in
+// Network.Peers. The members tell each other its URL and store it. Leave url empty if all of them list it in
+// Network.Peers, or use Attach. The ID of a removed member may be used again.
 //
 // AddVoter returns nil when a majority has stored the change, also if the member was a voter already. The new
 // member then obtains the state. A durable group that needs it for a majority, as a group of one does, commits
@@ -24,16 +24,16 @@ import (
 // that works, or without calling Receive, so that it only votes while [Group.RemoveVoter] removes it.
 //
 // AddVoter waits for a view and for earlier changes to take effect. With state transfer, that requires the members
-// to call Receive, on other goroutines. It fails with ErrNotRunning if the new member is silent for five times
-// StallAfter, with ErrOtherURL, with another ErrRefused if the member does not fit the group, and with ErrConflict.
-// After ErrClosed or the context's error the change may still happen, and the call can be repeated.
+// to call Receive, on other goroutines. It fails with ErrNotRunning if the new member cannot be reached for five
+// times StallAfter, with ErrOtherURL, with another ErrRefused if the member does not fit the group, and with
+// ErrConflict. After ErrClosed or the context's error the change may still happen, and the call can be repeated.
 //
 // If a durable group pauses until the new member has the state, RemoveVoter at another member ends the pause,
 // but only while both the new member and the member that added it are still running. It cannot do so once the
 // latter has restarted. If a new member that the majority needs is lost for good, so is the majority; see
 // [Recover].
 //
-// After a canceled AddVoter for the same ID, the members may prefer the URL of that call to the one in their
+// After a failed AddVoter for the same ID, the members may prefer the URL of that call to the one in their
 // Network.Peers. To add the member at another URL, pass the new URL.
 func (g *Group) AddVoter(ctx context.Context, id fabric.MemberID, url string) error {
 	return g.changeVoters(ctx, &change{member: id, add: true, url: url})
@@ -65,6 +65,7 @@ func (g *Group) changeVoters(ctx context.Context, ch *change) error {
 		if err := g.connectNewcomer(ch); err != nil {
 			return err
 		}
+		g.refusals.forget(ch.member)
 	}
 
 	begun := false
@@ -74,6 +75,7 @@ func (g *Group) changeVoters(ctx context.Context, ch *change) error {
 			g.service.changeVoters(now, ch)
 		}
 		if !ch.done {
+			ch.isRefused = g.refusals.contains(ch.member)
 			return waitError{reason: ch.err}
 		}
 		return ch.err
@@ -84,6 +86,12 @@ func (g *Group) changeVoters(ctx context.Context, ch *change) error {
 		g.service.changer.end()
 		return nil
 	})
+
+	if ch.add && (errors.Is(err, ErrNotRunning) || errors.Is(err, context.DeadlineExceeded)) {
+		if cause := g.Peers()[ch.member].DialError; cause != "" {
+			return fmt.Errorf("%w (the last dial to member %v failed: %s)", err, ch.member, cause)
+		}
+	}
 	return err
 }
 
