@@ -51,7 +51,7 @@ type Group struct {
 	archiveWriters atomic.Int32
 
 	events    eventQueue
-	refusals  refusals
+	refusals  peerSet        // the peers that have refused a dial because they do not know this member
 	saves     chan []byte    // view state waiting to be written; capacity 1
 	logWrites chan *logWrite // capacity 1
 	stop      chan struct{}

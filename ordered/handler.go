@@ -12,7 +12,7 @@ import (
 type handler struct {
 	loop     *loop
 	events   *eventQueue
-	refusals *refusals
+	refusals *peerSet
 }
 
 var _ network.ProcessWatcher = handler{}

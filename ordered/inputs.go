@@ -194,7 +194,7 @@ func (s *service) take(now endpoint.Instant) serviceOutput {
 	}
 
 	if s.out.Save != nil {
-		s.out.Save = encodeVotes(s.out.Save, s.membership.own.addresses)
+		s.out.Save = encodeVotes(s.out.Save, s.membership.storedAddresses())
 	}
 
 	out := s.out

@@ -27,18 +27,21 @@ type membership struct {
 	backlog *backlog
 	log     *durableLog // nil unless the group is durable
 
-	own   beacon // as it was last sent, except for its addresses, which are current
-	dueAt time.Duration
-	links uint64 // value of Endpoint.LinkChanges when it was sent
-	heard map[fabric.MemberID]heardBeacon
+	own    beacon            // as it was last sent, except for its addresses, which are current
+	config viewchange.Config // the one under which the addresses were last pruned
+	dueAt  time.Duration
+	links  uint64 // value of Endpoint.LinkChanges when it was sent
+	heard  map[fabric.MemberID]heardBeacon
 
 	contacts addressBook // see meetVoters
+	former   formerVoters
 
 	invited      process // the newcomer that the local member invites, if any
 	settledEpoch uint64  // see standing
 	wasVoter     bool    // whether this process has been able to vote since it was last invited
 	// divergedSince is when most voters were first found in another history, or never.
 	divergedSince time.Duration
+	stopAt        time.Duration // when the member stops because it has been removed, or never
 }
 
 type heardBeacon struct {
@@ -49,13 +52,20 @@ type heardBeacon struct {
 
 // load initializes the membership with the addresses that an earlier process has stored.
 func (m *membership) load(addresses addressBook) {
-	m.own = beacon{incarnation: m.endpoint.Config().Incarnation, mode: m.cfg.mode, addresses: addresses}
+	m.own = beacon{incarnation: m.endpoint.Config().Incarnation, mode: m.cfg.mode}
 	m.heard = map[fabric.MemberID]heardBeacon{}
+	m.config = m.latest().Config
 	m.divergedSince = never
+	m.stopAt = never
 	m.noteVoter()
 
 	for _, a := range addresses {
-		m.connect(a)
+		if a.isNeeded(&m.latest().Config) {
+			m.own.addresses = append(m.own.addresses, a)
+			m.connect(a)
+		} else if a.member != m.id() {
+			m.former.add(a)
+		}
 	}
 }
 
@@ -110,7 +120,7 @@ func (m *membership) receive(from fabric.MemberID, b *beacon) {
 		return
 	}
 
-	isInvited := b.invited == process{member: m.id(), incarnation: m.own.incarnation}
+	isInvited := b.invited == process{member: m.id(), incarnation: m.own.incarnation} && !m.isStopping()
 	if isInvited || m.mustTrust(b.view) {
 		m.endpoint.Trust(m.now, b.view)
 	}
@@ -191,6 +201,8 @@ func (m *membership) connect(a address) {
 func (m *membership) run() {
 	view := m.latest()
 	if view != m.own.view {
+		m.noteRemovals(&m.config, &view.Config)
+		m.config = view.Config
 		m.own.addresses.prune(&view.Config)
 		m.learn(address{member: m.id(), url: m.cfg.url})
 		m.noteVoter()
@@ -210,6 +222,7 @@ func (m *membership) run() {
 	m.send()
 
 	maps.DeleteFunc(m.heard, func(id fabric.MemberID, _ heardBeacon) bool { return m.beaconOf(id) == nil })
+	m.former.addresses = slices.DeleteFunc(m.former.addresses, m.needsNoVisit)
 	m.checkRemoved()
 	m.checkDiverged()
 }
@@ -275,10 +288,23 @@ func (m *membership) noteVoter() {
 
 func (m *membership) isRemoved() bool { return m.wasVoter && !m.isVoterIn(m.latest()) }
 
+// isStopping reports whether the member is about to stop. It then accepts no invitation, which may be meant for its
+// replacement.
+func (m *membership) isStopping() bool { return m.stopAt != never }
+
 // checkRemoved stops a member that has been removed. Until the change is settled, the other members may need its
 // vote to decide the change again after a crash.
 func (m *membership) checkRemoved() {
-	if m.isRemoved() && m.isSettled() && m.hasSavedEpoch(m.id()) {
+	isDone := m.isRemoved() && m.isSettled() && m.hasSavedEpoch(m.id())
+	if !isDone && !m.isStopping() {
+		return
+	}
+
+	// The voters keep visiting this member unless they get its beacon, and their links may only be coming up. It
+	// therefore stays until its next beacon is due.
+	m.stopAt = min(m.stopAt, m.dueAt)
+	m.dueAt = m.stopAt
+	if m.now.Mono >= m.stopAt {
 		m.fail(ErrRemoved)
 	}
 }

@@ -141,6 +141,7 @@ func (g *Group) start(incarnation uint64, contents *dirContents) (err error) {
 	g.workers.Go(g.writeVotes)
 	g.workers.Go(g.writeLog)
 	g.workers.Go(func() { g.peers.run(g.stop) })
+	g.workers.Go(g.visitFormerVoters)
 	g.workers.Go(g.loop.background)
 	g.workers.Go(func() {
 		g.spool.run(func(op *diskOp) {

@@ -13,15 +13,14 @@ import (
 
 var errOwnPort = errors.New("ordered: the group runs on a port from Attach: change the peers of that port")
 
-// refusals is the set of peers that have refused a dial because they do not know this member. It is safe for
-// concurrent use.
-type refusals struct{ peers sync.Map }
+// A peerSet is a set of members that is safe for concurrent use, also in the port's callbacks.
+type peerSet struct{ ids sync.Map }
 
-func (r *refusals) add(id fabric.MemberID)    { r.peers.Store(id, nil) }
-func (r *refusals) forget(id fabric.MemberID) { r.peers.Delete(id) }
+func (s *peerSet) add(id fabric.MemberID)    { s.ids.Store(id, nil) }
+func (s *peerSet) remove(id fabric.MemberID) { s.ids.Delete(id) }
 
-func (r *refusals) contains(id fabric.MemberID) bool {
-	_, ok := r.peers.Load(id)
+func (s *peerSet) contains(id fabric.MemberID) bool {
+	_, ok := s.ids.Load(id)
 	return ok
 }
 
@@ -35,6 +34,8 @@ type peerTable struct {
 	mu    sync.Mutex                   // guards the fields below, and is held during calls to the port
 	urls  map[fabric.MemberID][]string // the URLs that the port tries
 	named map[fabric.MemberID]string   // the URLs that the application has given
+
+	visited peerSet // the members that are peers only for a visit; changed with mu held
 
 	// The port's callbacks may run the service, and must not change the peers. They queue what it learns.
 	queueMu sync.Mutex
@@ -78,6 +79,7 @@ func (t *peerTable) add(id fabric.MemberID, url string, isNamed bool) error {
 		return err
 	}
 	t.urls[id] = []string{url}
+	t.visited.remove(id)
 	if isNamed {
 		t.named[id] = url
 	}
@@ -144,6 +146,7 @@ func (t *peerTable) connect(p peerURL) {
 	err := t.port.AddPeer(p.member, urls[0], urls[1:]...)
 	if err == nil {
 		t.urls[p.member] = urls
+		t.visited.remove(p.member)
 	} else if !prefersNamed && !errors.Is(err, fabric.ErrClosed) {
 		t.log.Warn("cannot use the URL of a voter; give another in Network.Peers", "member", p.member, "error", err)
 	}

@@ -40,8 +40,12 @@ func (g *Group) AddVoter(ctx context.Context, id fabric.MemberID, url string) er
 }
 
 // RemoveVoter removes a member from the group. Call it at any one voter, which may be that member. It returns nil
-// when the group no longer needs the member, also if it was no voter. As soon as the removed member hears of
+// when the group no longer needs the member, also if it was no voter. Shortly after the removed member hears of
 // that, it closes itself, and its Receive returns ErrRemoved.
+//
+// A member that is down hears of its removal when it returns at the same URL, if a voter that it has known still
+// runs. For that purpose, each voter stores the URLs of the last eight members that have missed their removal, and
+// dials them at least every 15 seconds. [Group.RemovePeer] ends that.
 //
 // RemoveVoter fails with ErrNotRunning unless a majority of the remaining voters is running, and waits until such
 // a majority has the state. Otherwise it is like [Group.AddVoter].
@@ -65,7 +69,7 @@ func (g *Group) changeVoters(ctx context.Context, ch *change) error {
 		if err := g.connectNewcomer(ch); err != nil {
 			return err
 		}
-		g.refusals.forget(ch.member)
+		g.refusals.remove(ch.member)
 	}
 
 	begun := false
