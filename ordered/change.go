@@ -16,6 +16,9 @@ import (
 const (
 	// newcomerStalls is how long AddVoter waits for a silent newcomer.
 	newcomerStalls = 5
+	// rejoinStalls is how long RemoveVoter waits for voters that it needs, and that run outside the view. It exceeds
+	// the time for which a member stays out after it has left twice in quick succession.
+	rejoinStalls = 5
 	// confirmStalls is how long a confirmation may wait behind other messages before its sender ends the view. It
 	// exceeds the time after which a member that holds up a safe message is suspected, which is the cheaper remedy.
 	confirmStalls = 5
@@ -37,8 +40,9 @@ type change struct {
 	done bool
 	err  error
 
-	epoch      uint64        // of the voters that it changes, or zero until a view has been confirmed
-	introduced bool          // see changer.introduce
+	epoch      uint64 // of the voters that it changes, or zero until a view has been confirmed
+	introduced bool   // see changer.introduce
+	begunAt    time.Duration
 	heardAt    time.Duration // when the newcomer was last known to run
 	retryAt    time.Duration // the earliest time for the next attempt
 	endedView  bool          // whether it has ended a view because the confirmation was overdue
@@ -75,6 +79,7 @@ var (
 	errAwaitsCommit       = errors.New("the present voters have not committed anything yet")
 	errAwaitsNewcomer     = errors.New("the new member has not answered")
 	errAwaitsIntroduction = errors.New("the new member does not know this one yet")
+	errAwaitsReturn       = errors.New("voters that the change needs are running, but have not rejoined the view")
 	errAwaitsState        = errors.New("too few of the new voters have caught up and are linked to this member")
 	errAwaitsDecision     = errors.New("the voters have not decided and saved the change")
 )
@@ -129,6 +134,7 @@ func (c *changer) needsView() bool { return c.now.Mono < c.protectUntil }
 
 // begin starts a change. No other may be in progress.
 func (c *changer) begin(ch *change) {
+	ch.begunAt = c.now.Mono
 	ch.heardAt = c.now.Mono
 	ch.err = errAwaitsView
 	c.current = ch
@@ -197,6 +203,8 @@ func (c *changer) advance(ch *change) error {
 		return c.introduce(ch, cfg)
 	case err != nil:
 		return err
+	case !ch.attempt.confirmed && c.awaitsReturn(ch, cfg):
+		return errAwaitsReturn // After a confirmation, the members might keep those voters out; see needsView.
 	case !ch.attempt.confirmed:
 		return c.confirm(ch)
 	case !ch.attempt.proposed:
@@ -234,6 +242,19 @@ func (c *changer) findNewcomer(ch *change, cfg *viewchange.Config) (process, err
 
 	ch.heardAt = c.now.Mono
 	return process{member: ch.member, incarnation: b.incarnation}, nil
+}
+
+// awaitsReturn reports whether a removal lacks a majority only because running voters are outside the view, and
+// should still wait for them.
+func (c *changer) awaitsReturn(ch *change, cfg *viewchange.Config) bool {
+	if ch.add || c.view == nil || c.now.Mono-ch.begunAt >= c.membership.stalls(rejoinStalls) {
+		return false
+	}
+
+	next := ch.applyTo(cfg)
+	isInView := func(id fabric.MemberID) bool { return c.rank(id) >= 0 }
+	isRunning := func(id fabric.MemberID) bool { return isInView(id) || c.membership.hears(id) }
+	return !next.Majority(isInView) && next.Majority(isRunning)
 }
 
 // introduce spreads the address of a newcomer that does not list this member as a peer. The voter that it does list
@@ -317,7 +338,8 @@ func (c *changer) propose(ch *change, next *viewchange.Config) error {
 	case len(next.Voters) == 0 || len(next.Voters) > viewchange.MaxMembers:
 		return refused("a group has 1 to %d voters", viewchange.MaxMembers)
 	case !next.Majority(isRunning):
-		return fmt.Errorf("%w: the voters %v would have no majority without %v; start or remove those first",
+		return fmt.Errorf("%w: the voters %v would have no majority without %v, which are not in the view; "+
+			"start or remove those first, or wait until they have rejoined",
 			ErrNotRunning, next.Voters, slices.DeleteFunc(slices.Clone(next.Voters), isRunning))
 	}
 

@@ -91,6 +91,12 @@ func (m *membership) beaconOf(id fabric.MemberID) *beacon {
 	return nil
 }
 
+// hears reports whether a peer is linked and sends beacons, and belongs to no other group.
+func (m *membership) hears(id fabric.MemberID) bool {
+	b := m.beaconOf(id)
+	return b != nil && !m.isForeign(b) && slices.Contains(m.endpoint.Linked(), id)
+}
+
 // isForeign reports whether the sender of a beacon belongs to another group than the local member.
 func (m *membership) isForeign(b *beacon) bool {
 	group := m.latest().Origin

@@ -47,8 +47,9 @@ func (g *Group) AddVoter(ctx context.Context, id fabric.MemberID, url string) er
 // runs. For that purpose, each voter stores the URLs of the last eight members that have missed their removal, and
 // dials them at least every 15 seconds. [Group.RemovePeer] ends that.
 //
-// RemoveVoter fails with ErrNotRunning unless a majority of the remaining voters is running, and waits until such
-// a majority has the state. Otherwise it is like [Group.AddVoter].
+// RemoveVoter fails with ErrNotRunning unless a majority of the remaining voters is in the view, or is running and
+// rejoins it within five times StallAfter. It waits until such a majority has the state. Otherwise it is like
+// [Group.AddVoter].
 func (g *Group) RemoveVoter(ctx context.Context, id fabric.MemberID) error {
 	return g.changeVoters(ctx, &change{member: id})
 }

@@ -81,6 +81,38 @@ func TestGroupRefusesInvalidChangesAndIgnoresRepeatedOnes(t *testing.T) {
 	})
 }
 
+// excludeTwice cuts member 3 off twice in quick succession, so that the others delay its next return. It ends the
+// second cut, and returns when they hear the member again.
+func (s *site) excludeTwice() {
+	s.t.Helper()
+	flap := func() {
+		for _, id := range []fabric.MemberID{1, 2} {
+			mustSucceed(s.t, s.members[3].RemovePeer(id))
+		}
+		s.checkWorking(1, 2)
+		for _, id := range []fabric.MemberID{1, 2} {
+			mustSucceed(s.t, s.members[3].AddPeer(id, s.url(id)))
+		}
+	}
+
+	time.Sleep(longEnough) // Member 3 learns all URLs, which would undo RemovePeer.
+	flap()
+	s.checkWorking(1, 2, 3)
+	flap()
+	time.Sleep(time.Second)
+	s.checkWorking(1, 2)
+}
+
+func TestGroupWaitsForARunningVoterThatARemovalNeeds(t *testing.T) {
+	atBothSites(t, func(t *testing.T, s *site) {
+		s.found(1, 2, 3)
+		s.excludeTwice()
+
+		mustSucceed(t, s.remove(1, 2))
+		s.checkWorking(1, 3)
+	})
+}
+
 func TestGroupReportsTheOutcomeOfConflictingChanges(t *testing.T) {
 	atSite(t, func(t *testing.T, s *site) {
 		s.found(1, 2, 3, 4, 5)
@@ -284,10 +316,16 @@ func TestGroupTellsTheNewURLOfAnIDToAMemberThatWasCutOff(t *testing.T) {
 			}
 			s.checkWorking(1, 2, 3, 4, 5)
 
-			poll.Until(t, "the two are linked directly", func() bool {
-				there := s.members[absent].Peers()[reused]
-				back := s.members[reused].Peers()[absent]
-				return there.Route == mesh.FabricStream && back.Route == mesh.FabricStream
+			// A member that depends on a relay would be excluded when the relay stops.
+			poll.Until(t, "all members are linked directly", func() bool {
+				for _, m := range s.members {
+					for _, peer := range m.Peers() {
+						if peer.Route != mesh.FabricStream {
+							return false
+						}
+					}
+				}
+				return true
 			})
 
 			// Without the others, no member can relay between the two.
