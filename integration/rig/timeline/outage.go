@@ -51,6 +51,8 @@ type OutageMeter struct {
 	probedAt    time.Duration
 	probeAt     time.Duration
 	disturbedAt time.Duration
+	// recovering is set until a write that began after the latest disturbance is acknowledged.
+	recovering bool
 
 	// notBefore is the earliest possible start of the next outage.
 	notBefore time.Duration
@@ -63,7 +65,8 @@ type OutageMeter struct {
 type Outages struct {
 	Longest time.Duration
 	Total   time.Duration
-	// Ongoing is set if the longest outage has not ended, so that its length is only a lower bound.
+	// Ongoing is set if the longest outage or that of the latest fault has not ended. Longest and Total are
+	// then only lower bounds.
 	Ongoing bool
 }
 
@@ -96,6 +99,7 @@ func (m *OutageMeter) Disturbed(now time.Duration) {
 	}
 
 	m.disturbedAt = now
+	m.recovering = true
 	m.probeAt = now
 }
 
@@ -157,6 +161,7 @@ func (m *OutageMeter) Acked(now, began time.Duration, term uint64) {
 	default:
 		m.probedAt = Never
 		m.probeAt = Never
+		m.recovering = false
 	}
 }
 
@@ -180,7 +185,7 @@ func (m *OutageMeter) Outages(now time.Duration) Outages {
 	}
 
 	all := m.ended
-	all.Ongoing = last > all.Longest
+	all.Ongoing = last > all.Longest || (last > 0 && m.recovering)
 	all.add(last)
 	return all
 }

@@ -261,3 +261,13 @@ func TestWriteFromBeforeTheFaultDoesNotSplitItsOutage(t *testing.T) {
 		t.Errorf("Outages() = %+v, want %+v", got, want)
 	}
 }
+
+func TestShortOutageThatNeverEndsIsOngoing(t *testing.T) {
+	m := model{roundTrip: 2 * ms, interval: 10 * ms, failures: []failure{
+		{at: 500 * ms, length: 2 * time.Second},
+		{at: modelDuration - 500*ms, length: time.Hour},
+	}}
+	if got := m.run(); !got.Ongoing {
+		t.Errorf("got %+v, want an ongoing outage", got)
+	}
+}
