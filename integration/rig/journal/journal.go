@@ -11,6 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// maxLine bounds the length of a line that is read, in bytes.
+const maxLine = 64 << 20
+
 // A Journal is a file of results that is open for appending. It is not safe for concurrent use. A nil *Journal
 // discards all results.
 type Journal struct {
@@ -56,9 +59,14 @@ func OpenLines(path string, header []byte, checkHeader, visit func(line []byte) 
 // Read passes the first line of in to first and every other complete line to visit. It returns the total size of the
 // lines that were accepted.
 func Read(in io.Reader, first, visit func(line []byte) error) (size int64, err error) {
-	lines := bufio.NewReader(in)
+	limited := &io.LimitedReader{R: in}
+	lines := bufio.NewReader(limited)
 	for handle := first; ; handle = visit {
+		limited.N = maxLine
 		line, err := lines.ReadBytes('\n')
+		if len(line) >= maxLine {
+			return size, fmt.Errorf("a line exceeds the limit of %d MiB: check that it is the right file", maxLine>>20)
+		}
 		if errors.Is(err, io.EOF) {
 			return size, nil
 		}

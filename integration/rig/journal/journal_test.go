@@ -103,3 +103,15 @@ func TestNilJournalDiscardsResults(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestEndlessLineIsRefused(t *testing.T) {
+	zeros, err := os.Open("/dev/zero")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer zeros.Close()
+
+	if _, err := Read(zeros, nil, nil); err == nil || !strings.Contains(err.Error(), "limit of 64 MiB") {
+		t.Errorf("Read() = %v, want an error that states the limit", err)
+	}
+}

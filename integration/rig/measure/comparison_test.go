@@ -108,3 +108,9 @@ func TestUnpairedIntervalHasItsConfidence(t *testing.T) {
 		t.Errorf("%.3f of the intervals contain the true ratio, want about 0.959", share)
 	}
 }
+
+func TestEndlessSampleIsRefused(t *testing.T) {
+	if _, err := ReadSamples("/dev/zero"); err == nil || !strings.Contains(err.Error(), "limit of 64 MiB") {
+		t.Errorf("ReadSamples() = %v, want an error that states the limit", err)
+	}
+}

@@ -1,6 +1,7 @@
 package measure
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/json"
@@ -11,6 +12,9 @@ import (
 	"slices"
 	"text/tabwriter"
 )
+
+// maxSampleSize bounds a line of a file of samples, in bytes.
+const maxSampleSize = 64 << 20
 
 // A Sample holds the measurements of one system in one row of a benchmark. Unlike a [Result], it is compared
 // with another system later.
@@ -73,19 +77,22 @@ func AppendSamples(path string, samples ...Sample) error {
 // ReadSamples reads a file that AppendSamples has written, and pools the samples that have the same name. A
 // sample with another system or setting replaces the earlier ones instead.
 func ReadSamples(path string) ([]Sample, error) {
-	text, err := os.ReadFile(path)
+	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
+	defer file.Close()
 
 	var samples []Sample
-	for i, line := range slices.Collect(bytes.Lines(text)) {
-		if len(bytes.TrimSpace(line)) == 0 {
+	lines := bufio.NewScanner(file)
+	lines.Buffer(nil, maxSampleSize)
+	for number := 1; lines.Scan(); number++ {
+		if len(bytes.TrimSpace(lines.Bytes())) == 0 {
 			continue
 		}
 		var s Sample
-		if err := json.Unmarshal(line, &s); err != nil || len(s.Measurements) == 0 {
-			return nil, fmt.Errorf("%s:%d is not a result: use a file that --save has written", path, i+1)
+		if err := json.Unmarshal(lines.Bytes(), &s); err != nil || len(s.Measurements) == 0 {
+			return nil, fmt.Errorf("%s:%d is not a result: use a file that --save has written", path, number)
 		}
 
 		earlier := sampleNamed(samples, s.Name)
@@ -98,7 +105,11 @@ func ReadSamples(path string) ([]Sample, error) {
 			*earlier = s
 		}
 	}
-	return samples, nil
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return nil, fmt.Errorf("a line of %s exceeds the limit of %d MiB: use a file that --save has written",
+			path, maxSampleSize>>20)
+	}
+	return samples, lines.Err()
 }
 
 func (s *Sample) conditions() string { return s.System + " " + s.Details + "; " + s.Setting }
