@@ -2,9 +2,10 @@ package jepsen
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"time"
+
+	"github.com/aclements/go-moremath/stats"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
@@ -126,20 +127,10 @@ func (t *tally) check(c *workload.Result, name string, clients int) {
 	if ours, theirs := t.dv.Failed, t.stock.Failed; ours >= 2*theirs && ours-theirs > toleratedWaves*clients {
 		c.AddAnomaly("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd", name, ours, theirs)
 	}
-	if ours, theirs := t.dv.Terms, t.stock.Terms; binomialTail(ours, ours+theirs) < termsSignificance {
+
+	// If both clusters begin terms at the same rate, each term is as likely to belong to one as to the other.
+	ours, theirs := t.dv.Terms, t.stock.Terms
+	if (stats.BinomialDist{N: ours + theirs, P: 0.5}).CDF(float64(theirs)) < termsSignificance {
 		c.AddAnomaly("needless-terms", nil, "%s: etcd-dv started %d terms, stock etcd %d", name, ours, theirs)
 	}
-}
-
-// binomialTail returns the probability of k or more heads in n tosses of a fair coin. If two clusters begin terms at
-// the same rate, each of their n terms is as likely to belong to one as to the other.
-func binomialTail(k, n int) (p float64) {
-	logFactorial := func(n int) float64 {
-		v, _ := math.Lgamma(float64(n + 1))
-		return v
-	}
-	for i := k; i <= n; i++ {
-		p += math.Exp(logFactorial(n) - logFactorial(i) - logFactorial(n-i) - float64(n)*math.Ln2)
-	}
-	return p
 }

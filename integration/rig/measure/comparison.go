@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/aclements/go-moremath/stats"
 )
 
 // A Comparison holds the samples of two files that were recorded at different times.
@@ -222,23 +224,12 @@ func ChangeOfRate(before, after Count) Change {
 	shareAfter := after.Seconds / (before.Seconds + after.Seconds)
 
 	switch {
-	case binomialAtMost(before.Events, events, 1-shareAfter) < tail:
+	case (stats.BinomialDist{N: events, P: 1 - shareAfter}).CDF(float64(before.Events)) < tail:
 		return Worse
-	case binomialAtMost(after.Events, events, shareAfter) < tail:
+	case (stats.BinomialDist{N: events, P: shareAfter}).CDF(float64(after.Events)) < tail:
 		return Better
 	}
 	return Unresolved
-}
-
-// binomialAtMost returns the probability of at most k successes in n trials that each succeed with probability p.
-func binomialAtMost(k, n int, p float64) float64 {
-	sum := 0.0
-	logTerm := float64(n) * math.Log1p(-p)
-	for i := 0; i <= k; i++ {
-		sum += math.Exp(logTerm)
-		logTerm += math.Log(float64(n-i) / float64(i+1) * p / (1 - p))
-	}
-	return sum
 }
 
 // unpairedRatio returns the ratio of the medians of two independent samples of positive values. Its interval holds
