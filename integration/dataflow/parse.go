@@ -1,21 +1,17 @@
 package dataflow
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
-	"sort"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
+
+	"github.com/raftdv/dv/integration/rig/yamlfile"
 )
 
-var (
-	validName  = regexp.MustCompile(`^[\pL_][\pL\pN_.-]*$`)
-	yamlPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
-)
+var validName = regexp.MustCompile(`^[\pL_][\pL\pN_.-]*$`)
 
 // Parse parses a flow in YAML. The file name is used only in errors.
 //
@@ -23,17 +19,13 @@ var (
 // problem. Parsing stops early only at a YAML syntax error.
 func Parse(file string, data []byte) (*Flow, error) {
 	var p parser
-	docs, err := decode(data)
-	switch {
-	case err != nil:
-		p.errorf(syntaxErrorLine(data, err), "invalid YAML: %s", yamlPrefix.ReplaceAllString(err.Error(), ""))
-	case len(docs) == 0:
+	switch root, mistake := yamlfile.Parse(data); {
+	case mistake != nil:
+		p.errorf(mistake.Line, "%s", mistake.Cause)
+	case root == nil:
 		p.errorf(1, "the file is empty: a flow needs inputs and components")
 	default:
-		p.parseFlow(docs[0].Content[0])
-		for _, doc := range docs[1:] {
-			p.errorf(doc.Line, "extra YAML document: put each flow in its own file")
-		}
+		p.parseFlow(root)
 	}
 	if len(p.problems) == 0 {
 		return &p.flow, nil
@@ -44,30 +36,6 @@ func Parse(file string, data []byte) (*Flow, error) {
 		errs = append(errs, fmt.Errorf("%s:%d: %s", file, e.line, e.message))
 	}
 	return nil, errors.Join(errs...)
-}
-
-// decode returns the YAML documents in data.
-func decode(data []byte) ([]*yaml.Node, error) {
-	var docs []*yaml.Node
-	for d := yaml.NewDecoder(bytes.NewReader(data)); ; {
-		doc := new(yaml.Node)
-		if err := d.Decode(doc); err == io.EOF {
-			return docs, nil
-		} else if err != nil {
-			return nil, err
-		}
-		docs = append(docs, doc)
-	}
-}
-
-// syntaxErrorLine returns the number of lines of data that suffice to reproduce err. The YAML
-// library omits the line from some errors, and reports an earlier line in others.
-func syntaxErrorLine(data []byte, err error) int {
-	lines := slices.Collect(bytes.Lines(data))
-	return sort.Search(len(lines), func(n int) bool {
-		_, e := decode(bytes.Join(lines[:n], nil))
-		return e != nil && e.Error() == err.Error()
-	})
 }
 
 type problem struct {

@@ -35,6 +35,7 @@ func TestParseReportsMalformedFilesWithFileAndLine(t *testing.T) {
 		"\n[a]":                     "f:2: expected a mapping",
 		"inputs: {a: }":             `f:1: missing field "components"`,
 		"inputs: {}\ncomponents:":   "f:1: expected at least one entry\nf:2: expected at least one entry",
+		"a: b\n---\nc: d":           "f:2: unexpected second document",
 		"a: b: c\nd: e":             "f:1: invalid YAML",
 		"a: b\nc: d\ne: {f\ng: h\n": "f:3: invalid YAML",
 		"a:\n\tb: c\nd: e":          "f:2: invalid YAML",

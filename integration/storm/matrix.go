@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	yaml "go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/raftdv/dv/fabric/sim"
 )

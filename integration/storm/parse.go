@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strconv"
@@ -15,13 +14,11 @@ import (
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
-	yaml "go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/rig/yamlfile"
 )
-
-// maxSpec is the maximum size of a specification in bytes.
-const maxSpec = 1 << 20
 
 // maxProblems bounds the problems that Parse reports.
 const maxProblems = 100
@@ -30,9 +27,7 @@ const maxProblems = 100
 // position, the cause and the allowed values for each problem.
 func Parse(file string, text []byte) (*Spec, error) {
 	p := &parser{file: file, spec: &Spec{Text: text, File: file}}
-	if len(text) > maxSpec {
-		p.problem(nil, "", "specification has %d bytes, the maximum is %d", len(text), maxSpec)
-	} else if root := p.read(text); root != nil && p.validate(root) {
+	if root := p.read(text); root != nil && p.validate(root) {
 		p.fill(root)
 	}
 	if len(p.problems) > 0 {
@@ -59,41 +54,21 @@ func (p *parser) problem(n *yaml.Node, where, format string, args ...any) {
 	}
 }
 
-// yamlLine matches the position prefix of the YAML library's errors.
-var yamlLine = regexp.MustCompile(`^(?:yaml: )?line (\d+)(?:, column \d+)?: `)
-
-func (p *parser) malformed(text string) {
-	at := &yaml.Node{}
-	if m := yamlLine.FindStringSubmatch(text); m != nil {
-		at.Line, _ = strconv.Atoi(m[1])
-		at.Column = 1
-		text = text[len(m[0]):]
-	}
-	p.problem(at, "", "invalid YAML: %s", strings.TrimPrefix(text, "yaml: "))
-}
-
 // read returns the root of the file's only document, or nil after recording a problem.
 func (p *parser) read(text []byte) *yaml.Node {
-	d := yaml.NewDecoder(bytes.NewReader(text))
-	var doc, more yaml.Node
-	switch err := d.Decode(&doc); {
-	case errors.Is(err, io.EOF):
+	root, mistake := yamlfile.Parse(text)
+	switch {
+	case mistake != nil:
+		p.problems = []Problem{{Line: mistake.Line, Column: mistake.Column, What: mistake.Cause}}
+	case root == nil:
 		p.problem(nil, "", "specification is empty: it needs at least a name")
-		return nil
-	case err != nil:
-		p.malformed(err.Error())
-		return nil
-	}
-	if err := d.Decode(&more); !errors.Is(err, io.EOF) {
-		p.problem(&more, "", "unexpected second document: write one specification per file")
-		return nil
-	}
-	root := doc.Content[0]
-	if root.Kind != yaml.MappingNode {
+	case root.Kind != yaml.MappingNode:
 		p.problem(root, "", "specification must be a mapping with keys such as name, matrix and timeline")
-		return nil
+	default:
+		p.checkPlain(root, "")
 	}
-	if p.checkPlain(root, ""); len(p.problems) > 0 {
+
+	if len(p.problems) > 0 {
 		return nil
 	}
 	return root
@@ -147,7 +122,7 @@ var compiled = func() *jsonschema.Schema {
 func (p *parser) validate(root *yaml.Node) bool {
 	var v any
 	if err := root.Decode(&v); err != nil {
-		p.malformed(err.Error())
+		p.problem(root, "", "invalid YAML: %v", err)
 		return false
 	}
 	b, err := json.Marshal(v)
@@ -225,6 +200,9 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 		return
 	case *kind.MinLength, *kind.MinProperties, *kind.MinItems:
 		p.problem(n, where, "must not be empty")
+		return
+	case *kind.MaxProperties:
+		p.problem(n, where, "the mapping has %d keys, the maximum is %d", k.Got, k.Want)
 		return
 	case *kind.MaxItems:
 		p.problem(n, where, "the list has %d entries, the maximum is %d", k.Got, k.Want)
@@ -463,6 +441,25 @@ func (p *parser) report(n *yaml.Node, where string, err error) {
 		return
 	}
 	for line := range strings.SplitSeq(err.Error(), "\n") {
-		p.problem(n, where, "%s", line)
+		p.problem(culprit(n, line), where, "%s", line)
 	}
+}
+
+var firstQuotation = regexp.MustCompile(`"(.+?)"`)
+
+// culprit returns the value in a mapping whose key begins a message, or else the one that the message quotes. If
+// there is none, it returns n.
+func culprit(n *yaml.Node, message string) *yaml.Node {
+	name, _, _ := strings.Cut(message, ": ")
+	if _, value := entry(n, name); value != nil {
+		return value
+	}
+
+	quotation := firstQuotation.FindStringSubmatch(message)
+	for i := 1; quotation != nil && n != nil && i < len(n.Content); i += 2 {
+		if n.Kind == yaml.MappingNode && strings.Contains(n.Content[i].Value, quotation[1]) {
+			return n.Content[i]
+		}
+	}
+	return n
 }

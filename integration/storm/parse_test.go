@@ -261,3 +261,15 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestManyKeysAreRefusedBeforeTheyAreExamined(t *testing.T) {
+	for keys, want := range map[int]string{60_000: "the limit is 10000", 200: "the maximum is 100"} {
+		text := []byte("name: x\nmatrix:\n")
+		for i := range keys {
+			text = fmt.Appendf(text, "  k%d: 1\n", i)
+		}
+		if _, err := Parse("x.yaml", text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("with %d keys, got the error %.200v, want one with %q", keys, err, want)
+		}
+	}
+}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	yaml "go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 //go:embed presets/*.yaml

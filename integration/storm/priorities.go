@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	yaml "go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/core/placement"

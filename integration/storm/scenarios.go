@@ -5,9 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strings"
 	"syscall"
+
+	"github.com/raftdv/dv/integration/rig/yamlfile"
 )
 
 //go:embed scenarios/*.yaml
@@ -26,7 +27,7 @@ func Scenarios() (names []string) {
 // with that name. If neither exists, the error lists the shipped scenarios.
 func ReadScenario(name string) ([]byte, error) {
 	// A directory of results can have the name of its scenario.
-	text, err := os.ReadFile(name)
+	text, err := yamlfile.Read(name)
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.EISDIR) {
 		return text, err
 	}

@@ -47,6 +47,7 @@ func schema() object {
 		"matrix": object{
 			"type":                 "object",
 			"properties":           matrix,
+			"maxProperties":        maxDimensions,
 			"additionalProperties": variable,
 			"description": "One value or a list of values for each dimension and variable. " +
 				"Every combination is a cell.",

@@ -46,6 +46,7 @@ const (
 	defaultSize     = 64
 	maxSize         = 1 << 16
 	maxCells        = 100_000
+	maxDimensions   = 100
 	maxSteps        = 100
 	maxExpect       = 1000
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	yaml "go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/simulate"

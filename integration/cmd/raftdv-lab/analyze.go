@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/dataflow"
+	"github.com/raftdv/dv/integration/rig/yamlfile"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
@@ -25,7 +26,7 @@ format and the rules.`,
   raftdv-lab analyze integration/dataflow/flows/raft.yaml --dot raft.dot`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			data, err := os.ReadFile(args[0])
+			data, err := yamlfile.Read(args[0])
 			if err != nil {
 				return cli.Usage(err)
 			}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	yaml "go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/jepsen"

@@ -25,5 +25,3 @@ components:
         to: a # a path cannot lead to input "a"
 injective:
   - {from: [k]} # missing field "to"
---- # extra YAML document
-inputs: {}

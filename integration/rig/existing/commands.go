@@ -7,16 +7,16 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
-	yaml "go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/rig/yamlfile"
 )
 
 const (
@@ -52,9 +52,13 @@ type Scripts struct {
 
 // ReadCommands reads a file of commands. Its error lists all problems of the file.
 func ReadCommands(path string) (*Commands, error) {
-	text, err := os.ReadFile(path)
+	text, err := yamlfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the fault commands: %w", err)
+	}
+
+	if _, mistake := yamlfile.Parse(text); mistake != nil {
+		return nil, fmt.Errorf("%s:%d:%d: %s", path, mistake.Line, mistake.Column, mistake.Cause)
 	}
 
 	c := &Commands{path: path}

@@ -184,6 +184,8 @@ func TestInvalidCommandsAreRefused(t *testing.T) {
 		"":                            "shell is missing",
 		"shell: sh":                   "faults is missing",
 		"check: true":                 "pid is missing",
+		"pid: a\n\tshell: sh":         "faults.yaml:2:1: invalid YAML: found a tab",
+		strings.Repeat("#", 2<<20):    "exceeds the limit",
 		"shel: sh":                    "field shel not found",
 		"faults: {kill: {inject: a}}": "kill lacks a script",
 		"faults: {full-disk: {inject: a, repair: b}}": "full-disk cannot have commands",
