@@ -118,13 +118,18 @@ func roles(v *dashboard.View) string {
 	return strings.Join(all, " ")
 }
 
-func TestDashboardKeepsMonitoringAuthenticatedClusterAfterQuorumLoss(t *testing.T) {
-	c := newCluster(t, cluster.Config{})
+// enableAuth makes the cluster require the user root with the password "secret".
+func enableAuth(t *testing.T, c *cluster.Cluster) {
 	cli := must(c.Client())(t)
 	defer cli.Close()
 	must(cli.UserAdd(t.Context(), "root", "secret"))(t)
 	must(cli.UserGrantRole(t.Context(), "root", "root"))(t)
 	must(cli.AuthEnable(t.Context()))(t)
+}
+
+func TestDashboardKeepsMonitoringAuthenticatedClusterAfterQuorumLoss(t *testing.T) {
+	c := newCluster(t, cluster.Config{})
+	enableAuth(t, c)
 
 	cfg := firstEndpoint(c)
 	for user, want := range map[string]string{"": "pass --user", "root:wrong": "log in as root: "} {

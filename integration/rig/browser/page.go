@@ -165,6 +165,12 @@ func (p *Page) Click(selector string) {
 	must(p, "click "+selector, chromedp.Steps(chromedp.MouseEvent(chromedp.MouseMoved, at.X, at.Y), chromedp.MouseClickXY(at.X, at.Y)))
 }
 
+// Press types a key, such as "\t" or "\r", at the focused element.
+func (p *Page) Press(key string) {
+	p.tb.Helper()
+	must(p, "press a key", chromedp.KeyEvent(key))
+}
+
 // Screenshot saves the full page as a PNG file, creating the file's directory if necessary.
 func (p *Page) Screenshot(file string) {
 	p.tb.Helper()

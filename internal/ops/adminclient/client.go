@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"syscall"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -36,9 +35,6 @@ const (
 	// These limits, in bytes, apply to a successful response and to the body of an error response.
 	maxResponseSize  = 8 << 20
 	maxErrorBodySize = 1 << 10
-
-	hintUseHTTP  = "the endpoint does not use TLS: use http://"
-	hintUseHTTPS = "the endpoint requires TLS: use https:// with --cacert, --cert and --key, as for etcdctl"
 )
 
 // These errors are returned when an endpoint responds with HTTP 401 and 403.
@@ -319,41 +315,7 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 	// Go's TLS server answers a plaintext request in plaintext.
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodySize))
 	if strings.Contains(string(text), "HTTP request to an HTTPS server") {
-		return nil, errors.New(hintUseHTTPS)
+		return nil, needsTLS(errors.New("the endpoint requires TLS"))
 	}
 	return nil, fmt.Errorf("unexpected HTTP status %s: check the member's log", resp.Status)
-}
-
-// WithHint appends a suggested fix to err if err is a common connection or TLS error.
-func WithHint(err error) error {
-	urlErr := &url.Error{}
-	if errors.As(err, &urlErr) {
-		err = urlErr.Err // drop the URL, which the caller adds
-	}
-
-	// Several of these errors can be recognized only by their text.
-	text := err.Error()
-	var hint string
-	switch {
-	case errors.Is(err, context.DeadlineExceeded) || strings.Contains(text, "Client.Timeout"):
-		hint = "request timed out: check for a stalled member or a firewall, or increase --command-timeout"
-	case errors.Is(err, syscall.ECONNREFUSED):
-		hint = "is the member running, and is this one of its --listen-client-urls?"
-	case strings.Contains(text, "HTTP response to HTTPS client"):
-		hint = hintUseHTTP
-	case errors.Is(err, io.EOF) && strings.HasPrefix(urlErr.URL, "https:"):
-		// etcd closes a connection whose protocol it does not recognize, and so does a URL that serves only gRPC.
-		hint = "if the member has --listen-client-http-urls, pass that URL; otherwise " + hintUseHTTP
-	case strings.Contains(text, "malformed HTTP response"), errors.Is(err, io.EOF):
-		hint = hintUseHTTPS
-	case strings.Contains(text, "unknown authority"):
-		hint = "pass the members' CA bundle with --cacert"
-	case strings.Contains(text, "certificate required"),
-		strings.Contains(text, "bad certificate"),
-		strings.Contains(text, "unknown certificate authority"):
-		hint = "the member requires a trusted client certificate: pass --cert and --key"
-	default:
-		return err
-	}
-	return fmt.Errorf("%w: %s", err, hint)
 }

@@ -14,6 +14,8 @@ import (
 func TestViewTakesAgesFromTheMembersClock(t *testing.T) {
 	for _, skew := range []time.Duration{-3 * time.Hour, 3 * time.Hour} {
 		s := newFixture()
+		s.now = time.Now()
+		s.model = newModel(s.now)
 		sent := *s.state(1)
 		sent.Now = time.Now().Add(skew)
 		sent.Started = sent.Now.Add(-10 * time.Hour)
@@ -30,7 +32,6 @@ func TestViewTakesAgesFromTheMembersClock(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.now = time.Now()
 			s.runFor(minPollInterval)
 
 			w := new(electionTracker)

@@ -26,6 +26,9 @@ const (
 	// activity, the next round begins sooner, but not within minPollInterval.
 	PollInterval    = time.Second
 	minPollInterval = 250 * time.Millisecond
+	// maxAge is how long after the members were asked their answers count as the present state. It exceeds the
+	// length of any round during which this process has run.
+	maxAge = survey.MaxPollingRound + PollInterval/2
 	// viewerTimeout is how long the page counts as open after a browser last fetched its data.
 	viewerTimeout = 3 * time.Second
 
@@ -148,10 +151,9 @@ func (d *Dashboard) run(ctx context.Context) {
 	defer t.Stop()
 
 	for ctx.Err() == nil {
-		began := time.Now()
 		next := time.After(PollInterval)
 		t.Reset(minPollInterval)
-		d.poll(ctx, began)
+		d.poll(ctx)
 
 		select {
 		case <-next:
@@ -162,12 +164,12 @@ func (d *Dashboard) run(ctx context.Context) {
 	}
 }
 
-func (d *Dashboard) poll(ctx context.Context, began time.Time) {
+func (d *Dashboard) poll(ctx context.Context) {
 	a := d.collector.Observe(ctx)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.model.update(a, began)
+	d.model.update(a, time.Now())
 
 	// Learners refuse the call.
 	for _, m := range a.Members {

@@ -3,6 +3,11 @@
 //
 // A survey.Collector judges the cluster in each polling round. The model, which does no I/O and does not
 // read the clock, keeps the history of those assessments and of the members' events. It produces a [View],
-// which the page fetches as JSON and renders. Any string in a View may come from an untrusted member, so
-// the page never interprets one as HTML.
+// which the page fetches as JSON and renders.
+//
+// The page claims no more than has been seen. An assessment holds from the time at which the members were asked, and
+// for no longer than maxAge. Any other time is not observed: no role continues through it, and no incident ends in
+// it. Nor does an incident end because its member has ceased to answer.
+//
+// Any string in a View may come from an untrusted member, so the page never interprets one as HTML.
 package dashboard

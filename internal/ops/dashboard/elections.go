@@ -25,12 +25,16 @@ type Election struct {
 	// Detection is the time from the last message of the previous leader to the start of the
 	// election, and Duration is the time from then until a leader was elected. Both are zero if the
 	// election was not measured, as with stock members or after a leadership transfer.
-	Detection float64        `json:"detection"`
-	Duration  float64        `json:"duration"`
-	Rounds    int            `json:"rounds"`
-	TermRise  uint64         `json:"rise"` // 0 if it is unknown
-	Reporter  string         `json:"reporter"`
-	Steps     []electionStep `json:"steps"`
+	Detection float64 `json:"detection"`
+	Duration  float64 `json:"duration"`
+	Rounds    int     `json:"rounds"`
+	TermRise  uint64  `json:"rise"` // 0 if it is unknown
+	// Outage is for how long the dashboard itself has seen that writes could not be committed, or zero if the members
+	// have measured as much. They measure less if they were paused. If it has seen no member at all, AfterSilence is set.
+	Outage       float64        `json:"outage"`
+	AfterSilence bool           `json:"afterSilence"`
+	Reporter     string         `json:"reporter"`
+	Steps        []electionStep `json:"steps"`
 }
 
 // An electionStep is an event during an election. At is the number of milliseconds since the last

@@ -1,14 +1,11 @@
 package dashboard
 
 import (
-	"bytes"
 	"math"
 	"slices"
 	"time"
 
-	dto "github.com/prometheus/client_model/go"
-	"github.com/prometheus/common/expfmt"
-	prom "github.com/prometheus/common/model"
+	"github.com/raftdv/dv/internal/ops/survey"
 )
 
 const (
@@ -25,80 +22,52 @@ const (
 )
 
 var (
-	// ignoredTypes lists the types of requests that write nothing. A refused write causes one of type Alarm.
-	ignoredTypes = []string{"Range", "ReadonlyTxn", "Alarm"}
+	// ignoredTypes lists the types of requests that are not writes of a client. A refused write causes one of
+	// type Alarm, and the dashboard's own login one of type Authenticate.
+	ignoredTypes = []string{"Range", readOnlyTxn, "Alarm", "Authenticate"}
 	// A refused write is a call of one of these methods that ends with one of these codes.
 	writeMethods = []string{"Put", "Txn", "DeleteRange", "LeaseGrant"}
 	refusalCodes = []string{"ResourceExhausted", "DataLoss"}
 )
 
-// writes is a latency histogram of proposals.
+const readOnlyTxn = "ReadonlyTxn"
+
+// writes counts writes. Its histogram is that of their latencies.
 type writes struct {
 	cumulative [buckets]float64 // cumulative count of each bucket
 	millis     float64          // sum of all latencies
 	failed     float64
+	// confirmed counts the calls of writeMethods that have written successfully.
+	confirmed float64
 }
 
-// parseWrites returns a member's writes since it started. It returns nil unless page has them in the text
-// format of Prometheus.
-func parseWrites(page []byte) *writes {
-	// Parse only the few lines that are needed. That drops the TYPE comments, so all metrics but the
-	// histogram are untyped.
-	wanted := bytes.NewBufferString("# TYPE " + requestMetric + " histogram\n")
-	for line := range bytes.Lines(page) {
-		if isWanted(line) {
-			wanted.Write(line)
-		}
-	}
-
-	parser := expfmt.NewTextParser(prom.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(wanted)
-	if err != nil || len(families) == 0 {
+// writesIn returns a member's writes since it started, or nil if it has no metrics.
+func writesIn(m survey.Metrics) *writes {
+	if m == nil {
 		return nil
 	}
 
-	w := new(writes)
-	for _, series := range families[failedMetric].GetMetric() {
-		w.failed = sanitize(series.GetUntyped().GetValue())
+	calls := func(codes ...string) float64 {
+		return sanitize(m.Sum(handledMetric, survey.Labels{"grpc_method": writeMethods, "grpc_code": codes}))
 	}
-	for _, series := range families[handledMetric].GetMetric() {
-		isWrite := slices.Contains(writeMethods, label(series, "grpc_method"))
-		if isWrite && slices.Contains(refusalCodes, label(series, "grpc_code")) {
-			w.failed += sanitize(series.GetUntyped().GetValue())
-		}
-	}
+	w := &writes{failed: sanitize(m.Sum(failedMetric, nil)) + calls(refusalCodes...), confirmed: calls("OK")}
 
-	for _, series := range families[requestMetric].GetMetric() {
-		if !countsWrites(series) {
+	for _, series := range m.Series(requestMetric, survey.Labels{"success": {"true"}}) {
+		h := series.GetHistogram()
+		kind := survey.Label(series, "type")
+		if kind == readOnlyTxn {
+			w.confirmed -= float64(h.GetSampleCount())
+		}
+		if slices.Contains(ignoredTypes, kind) {
 			continue
 		}
 
-		h := series.GetHistogram()
 		w.millis += sanitize(h.GetSampleSum() * 1000)
 		for i, b := range h.GetBucket()[:min(len(h.GetBucket()), buckets)] {
 			w.cumulative[i] += float64(b.GetCumulativeCount())
 		}
 	}
 	return w
-}
-
-func isWanted(line []byte) bool {
-	isAbout := func(name string) bool { return bytes.HasPrefix(line, []byte(name)) }
-	return slices.ContainsFunc([]string{requestMetric, failedMetric, handledMetric}, isAbout)
-}
-
-// countsWrites reports whether a series of requestMetric counts successful proposals.
-func countsWrites(series *dto.Metric) bool {
-	return label(series, "success") == "true" && !slices.Contains(ignoredTypes, label(series, "type"))
-}
-
-func label(m *dto.Metric, name string) string {
-	for _, l := range m.GetLabel() {
-		if l.GetName() == name {
-			return l.GetValue()
-		}
-	}
-	return ""
 }
 
 // sanitize returns v, or 0 if v is negative, implausibly large or NaN. JSON cannot encode NaN, so a
@@ -113,6 +82,10 @@ func sanitize(v float64) float64 {
 
 func (w *writes) count() float64 { return w.cumulative[buckets-1] }
 
+// succeeded returns the number of writes that are known to have succeeded. The histogram includes only some of the
+// failed ones, and confirmed lacks those that the member makes itself, such as for a lock. Each gives a lower bound.
+func (w *writes) succeeded() float64 { return min(w.count(), max(w.count()-w.failed, w.confirmed)) }
+
 // add adds the histogram o to w, after scaling it by the given factor.
 func (w *writes) add(o writes, times float64) {
 	for i := range w.cumulative {
@@ -120,6 +93,7 @@ func (w *writes) add(o writes, times float64) {
 	}
 	w.millis += o.millis * times
 	w.failed += o.failed * times
+	w.confirmed += o.confirmed * times
 }
 
 // since returns the difference between w and before. If a counter has decreased, the member was
@@ -180,7 +154,7 @@ func sum(samples []sample) point {
 	return point{
 		From:   samples[0].from.UnixMilli(),
 		To:     samples[len(samples)-1].to.UnixMilli(),
-		Rate:   sanitize((w.count() - w.failed) / took.Seconds()),
+		Rate:   sanitize(w.succeeded() / took.Seconds()),
 		Mean:   sanitize(w.millis / w.count()),
 		P99:    w.quantile(0.99),
 		Failed: sanitize(w.failed),

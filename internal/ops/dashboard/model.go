@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -13,25 +14,32 @@ import (
 // history is the length of the timeline. When any of the other limits is reached, the oldest entries are
 // dropped.
 const (
-	history      = time.Hour
-	maxSamples   = int(history / PollInterval)
-	maxSpans     = 256 // per member
-	maxElections = 50
-	maxNotes     = 100
+	history          = time.Hour
+	maxSamples       = int(history / PollInterval)
+	maxSpans         = 256 // per member
+	maxElections     = 50
+	maxNotes         = 100
+	maxFormerMembers = 32
 )
 
-// A model holds the current state and the history of a cluster.
+// A model holds the current state and the history of a cluster. Its times are those of the wall clock, which also
+// advances while the machine sleeps.
 type model struct {
 	began   time.Time
 	current *survey.Assessment // without a verdict until the first update
+	// observedAt is the time at which current held.
+	observedAt time.Time
+
 	cluster string
 	members map[fabric.MemberID]*memberHistory
+	former  []formerMember // oldest first
 
 	// lastLeader is the name of the most recent leader that was seen, and lastLeaderTerm is its term.
 	lastLeader     string
 	lastLeaderTerm uint64
 	elections      []*Election // sorted by term
-	notes          []*note     // oldest first
+	outages        []outage    // oldest first, like notes and samples
+	notes          []*note
 	samples        []sample
 	sampledAt      time.Time
 }
@@ -42,6 +50,17 @@ type memberHistory struct {
 	writes *writes // its counters at sampledAt, or nil
 	// skew is how far its clock was ahead of the dashboard's when it last answered.
 	skew time.Duration
+	// process is the one that last answered while the leader of model.lastLeaderTerm was seen.
+	process survey.Process
+	// endpoint is where it last answered.
+	endpoint string
+}
+
+// A formerMember is a member that has been removed.
+type formerMember struct {
+	id       fabric.MemberID
+	name     string
+	endpoint string
 }
 
 // A span records the role that a member had from a point in time until the next span.
@@ -60,6 +79,7 @@ const (
 	roleDown       = "down"       // does not respond, and its peers receive nothing from it
 	roleUnknown    = "unknown"    // does not respond, and too few peers have information about it
 	roleAdded      = "added"      // was added to the cluster but has never started
+	roleUnobserved = "unobserved" // the dashboard has not asked, as while its machine slept
 )
 
 func newModel(now time.Time) *model {
@@ -81,53 +101,135 @@ func keepLast[T any](all []T, n int) []T {
 }
 
 // text prepares a member's message for the page.
-func (m *model) text(s string) string { return survey.Clip(m.current.WithNames(s), survey.MaxText) }
+func (m *model) text(s string) string {
+	s = m.current.WithNames(s)
+	for _, x := range m.former {
+		s = survey.WithName(s, x.id, x.name)
+	}
+	return survey.Clip(s, survey.MaxText)
+}
 
-// update takes the assessment of a polling round that began at the given time.
-func (m *model) update(a *survey.Assessment, at time.Time) {
-	// The history of a cluster that another one has replaced no longer applies.
-	if a.Cluster != "" && a.Cluster != m.cluster {
-		*m = *newModel(m.began)
-		m.cluster = a.Cluster
+// isRecent reports whether something that held at the given time counts as holding now.
+func isRecent(at, now time.Time) bool { return now.Round(0).Sub(at.Round(0)).Abs() <= maxAge }
+
+// update takes the assessment of a polling round that has just ended.
+func (m *model) update(a *survey.Assessment, now time.Time) {
+	// This process has not run during a part of the round, so the members may only seem to have been silent.
+	at := a.Asked()
+	if !isRecent(at, now) {
+		return
+	}
+
+	m.noteGap(at)
+	if m.isReplacedBy(a) {
+		*m = *newModel(at)
+		m.addInstantNote(survey.KindCluster, at, "another cluster has taken the place of the one that was shown")
 	}
 
 	before := m.current
 	m.current = a
+	m.cluster = cmp.Or(a.Cluster, m.cluster)
+	m.observedAt = at
+	if a.Verdict == survey.Unknown {
+		m.observedAt = now // The silence has lasted throughout the round.
+	}
+
 	m.updateMembers(before, at)
 	m.updateElections(at)
+	m.trackOutage(at)
 	m.track(at)
 	if at.Sub(m.sampledAt) >= PollInterval {
 		m.addSample(at)
 	}
 }
 
+// unobservedSince returns when the next round was due, if the current assessment no longer holds at the given time.
+func (m *model) unobservedSince(now time.Time) (_ time.Time, ok bool) {
+	if m.observedAt.IsZero() || isRecent(m.observedAt, now) {
+		return time.Time{}, false
+	}
+	return m.observedAt.Add(PollInterval), true
+}
+
+// noteGap records that nothing was observed before a round that began at the given time, if that is so.
+func (m *model) noteGap(until time.Time) {
+	from, ok := m.unobservedSince(until)
+	if !ok {
+		return
+	}
+
+	for _, h := range m.members {
+		h.enter(roleUnobserved, from)
+		h.writes = nil
+	}
+	m.endOutage(from)
+	m.addNote(&note{Kind: kindGap, Text: gapText, From: from.UnixMilli(), To: until.UnixMilli()})
+}
+
+// isReplacedBy reports whether a describes another cluster than the model does. One that is created anew with the
+// same flags has the same IDs, but uses the terms again, which a leader that has merely restarted cannot do.
+func (m *model) isReplacedBy(a *survey.Assessment) bool {
+	if a.Cluster != "" && m.cluster != "" && a.Cluster != m.cluster {
+		return true
+	}
+
+	h := m.members[a.Leader]
+	return h != nil && a.Term <= m.lastLeaderTerm && a.Member(a.Leader).Process().Differs(h.process)
+}
+
+func (h *memberHistory) enter(role string, at time.Time) {
+	if len(h.spans) == 0 || h.spans[len(h.spans)-1].Role != role {
+		h.spans = keepLast(append(h.spans, span{From: at.UnixMilli(), Role: role}), maxSpans)
+	}
+}
+
 func (m *model) updateMembers(before *survey.Assessment, at time.Time) {
 	for _, x := range before.Members {
 		if m.current.Member(x.Member) == nil {
+			former := formerMember{id: x.Member, name: x.Label(), endpoint: m.members[x.Member].endpoint}
+			m.former = keepLast(append(m.former, former), maxFormerMembers)
 			delete(m.members, x.Member)
 			m.addInstantNote(survey.KindMember, at, x.Label()+" was removed from the cluster")
 		}
 	}
 
 	for _, x := range m.current.Members {
+		// The members of the first list are not news.
+		if len(before.Members) > 0 {
+			m.noteChange(before.Member(x.Member), x, at)
+		}
 		if m.members[x.Member] == nil {
 			m.members[x.Member] = new(memberHistory)
-
-			// The members of the first list are not news.
-			if len(before.Members) > 0 {
-				m.addInstantNote(survey.KindMember, at, x.Label()+" was added to the cluster")
-			}
 		}
 
 		h := m.members[x.Member]
-		if role := m.roleOf(x); len(h.spans) == 0 || h.spans[len(h.spans)-1].Role != role {
-			h.spans = keepLast(append(h.spans, span{From: at.UnixMilli(), Role: role}), maxSpans)
-		}
+		h.enter(m.roleOf(x), at)
+		h.endpoint = cmp.Or(x.Endpoint, h.endpoint)
 		if x.State != nil {
 			h.server = "etcd-dv"
 			h.skew = time.Duration(x.State.Skew * float64(time.Millisecond))
 		} else if x.IsStock() {
 			h.server = "stock etcd"
+		}
+	}
+}
+
+// noteChange records that a member was added or promoted. before is nil if it was no member.
+func (m *model) noteChange(before, x *survey.Member, at time.Time) {
+	switch {
+	case before == nil && x.Learner:
+		m.addInstantNote(survey.KindMember, at, x.Label()+" was added to the cluster as a learner")
+	case before == nil:
+		m.addInstantNote(survey.KindMember, at, x.Label()+" was added to the cluster")
+	case before.Learner && !x.Learner:
+		m.addInstantNote(survey.KindMember, at, x.Label()+" was promoted to a voter")
+	}
+
+	// A member publishes its name when it first starts.
+	if before != nil && before.Name == "" && x.Name != "" {
+		for _, n := range m.notes {
+			n.Text = m.text(n.Text)
+			n.problem.Title = m.text(n.problem.Title)
 		}
 	}
 }
@@ -146,7 +248,6 @@ func (m *model) roleOf(x *survey.Member) string {
 	case x.Running:
 		return roleRunning
 	case x.Name == "":
-		// A member publishes its name when it first starts.
 		return roleAdded
 	case x.Cause == status.Unreachable:
 		return roleDown
@@ -162,7 +263,16 @@ func (m *model) updateElections(at time.Time) {
 			m.recordElection(summarizeElection(x.State.Elections.Last))
 		}
 	}
-	if a.Leader == 0 || a.Term <= m.lastLeaderTerm {
+	if a.Leader == 0 || a.Term < m.lastLeaderTerm {
+		return
+	}
+
+	for _, x := range a.Members {
+		if p := x.Process(); p != (survey.Process{}) {
+			m.members[x.Member].process = p
+		}
+	}
+	if a.Term == m.lastLeaderTerm {
 		return
 	}
 
@@ -182,7 +292,7 @@ func (m *model) addSample(at time.Time) {
 	for _, x := range m.current.Members {
 		h := m.members[x.Member]
 		before := h.writes
-		h.writes = parseWrites(x.Metrics)
+		h.writes = writesIn(x.Metrics)
 		if before != nil && h.writes != nil {
 			s.add(h.writes.since(*before), 1)
 			hasData = true

@@ -73,7 +73,7 @@ func (s *fixture) loseLeader(d time.Duration) {
 func (s *fixture) runFor(d time.Duration) *fixture {
 	for range d / minPollInterval {
 		s.now = s.now.Add(minPollInterval)
-		s.update(survey.Assess(survey.Evidence{Time: s.now, Answers: s.answers}), s.now)
+		s.update(survey.Assess(survey.Evidence{Asked: s.now, Time: s.now, Answers: s.answers}), s.now)
 	}
 	return s
 }
@@ -81,7 +81,7 @@ func (s *fixture) runFor(d time.Duration) *fixture {
 func (s *fixture) currentView() *View { return s.view(s.now, time.Minute) }
 
 // describeView summarizes the roles, the links that are not up, and the notes. Ongoing notes end
-// with an exclamation mark.
+// with an exclamation mark, and those whose end was not seen with a question mark.
 func describeView(v *View) string {
 	var all []string
 	for _, m := range v.Members {
@@ -93,7 +93,7 @@ func describeView(v *View) string {
 		}
 	}
 	for _, n := range v.Notes {
-		all = append(all, "| "+n.Text+map[bool]string{true: "!"}[n.To == 0])
+		all = append(all, "| "+n.Text+map[bool]string{true: "!"}[n.To == 0]+map[bool]string{true: "?"}[n.Unobserved])
 	}
 	return strings.Join(all, " ")
 }
@@ -165,7 +165,7 @@ func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 					a.Status.Header.ClusterId = 2
 				}
 			},
-			want: healthy,
+			want: healthy + " | another cluster has taken the place of the one that was shown",
 		},
 	} {
 		s := newFixture()
@@ -257,7 +257,7 @@ func TestDashboardDataStaysBoundedWithHostileInput(t *testing.T) {
 	for range maxSamples + 1 {
 		s.samples = append(s.samples, sample{from: s.now, to: s.now})
 	}
-	s.answers[0].Metrics = fmt.Appendf(nil, "etcd_server_id{server_id=%q} 1\n%s NaN\n", memberID(0), failedMetric)
+	s.answers[0].Metrics = parseMetrics(t, fmt.Sprintf("etcd_server_id{server_id=%q} 1\n%s NaN\n", memberID(0), failedMetric))
 	s.runFor(2 * PollInterval)
 	v := s.view(s.now, history)
 	b, err := json.Marshal(v)
@@ -274,52 +274,5 @@ func TestDashboardDataStaysBoundedWithHostileInput(t *testing.T) {
 		if c.got > c.limit {
 			t.Errorf("the view has %d %s, want at most %d", c.got, what, c.limit)
 		}
-	}
-}
-
-func TestWritesThatAnAlarmRefusesCountAsFailed(t *testing.T) {
-	w := parseWrites([]byte(`
-etcd_server_proposals_failed_total 1
-etcd_server_request_duration_seconds_sum{success="true",type="Alarm"} 9
-grpc_server_handled_total{grpc_code="ResourceExhausted",grpc_method="Put"} 20
-grpc_server_handled_total{grpc_code="ResourceExhausted",grpc_method="Range"} 300
-grpc_server_handled_total{grpc_code="OK",grpc_method="Put"} 4000
-`))
-	if want := (writes{failed: 21}); w == nil || *w != want {
-		t.Errorf("the writes are %+v, want %+v", w, want)
-	}
-}
-
-func TestWriteRateAndLatencyAreComputedFromHistograms(t *testing.T) {
-	before := writes{millis: 10, failed: 1}
-	after := writes{millis: 310, failed: 3}
-	for i := range buckets {
-		before.cumulative[i] = 10
-		// 90 writes of 1 to 2 ms, and 10 of 8 to 16 ms
-		after.cumulative[i] = 10 + map[bool]float64{true: 90}[i >= 1] + map[bool]float64{true: 10}[i >= 4]
-	}
-	begin := time.Unix(600, 0)
-	var samples []sample
-	for i := range time.Duration(90) {
-		samples = append(samples, sample{begin.Add(i * time.Second), begin.Add((i + 1) * time.Second), after.since(before)})
-	}
-	total := sum(samples[:2])
-	if total.Rate != 98 {
-		t.Errorf("sum(): Rate = %v, want 98", total.Rate)
-	}
-	if total.Mean != 3 {
-		t.Errorf("sum(): Mean = %v, want 3", total.Mean)
-	}
-	if total.P99 != 15.2 {
-		t.Errorf("sum(): P99 = %v, want 15.2", total.P99)
-	}
-	if total.Failed != 4 {
-		t.Errorf("sum(): Failed = %v, want 4", total.Failed)
-	}
-	if got := before.since(after); got != before {
-		t.Errorf("since() after a restart = %+v, want the new counters unchanged", got)
-	}
-	if got := points(samples, begin.Add(time.Minute), 10*time.Second); len(got) != 4 || got[1].To-got[1].From != 10e3 || got[1].Rate != 98 {
-		t.Errorf("points() = %+v, want 4 points of 10s with rate 98", got)
 	}
 }

@@ -13,26 +13,41 @@ import (
 // because members are not polled at exactly the same time and a starting member needs a moment to connect.
 const minNoteDuration = 3 * PollInterval / 2
 
-// kindSuspicion is the kind of the failure detector's events.
-const kindSuspicion survey.Kind = "suspicion"
+const (
+	// kindSuspicion is the kind of the failure detector's events.
+	kindSuspicion survey.Kind = "suspicion"
+	// kindGap is the kind of a time during which nothing was observed.
+	kindGap survey.Kind = "gap"
+	gapText             = "the cluster was not observed"
+)
 
 // A note describes a current or past problem or event.
 type note struct {
-	title    string      // identifies an ongoing problem even if its text changes
-	reported time.Time   // identifies a member's event, by its time on that member's clock
-	Kind     survey.Kind `json:"kind"`
-	Text     string      `json:"text"`
-	Critical bool        `json:"critical"`
-	// From and To are Unix times in milliseconds. To is zero while the problem is ongoing, and
+	problem  survey.Problem // its title identifies an ongoing problem even if the text changes
+	reported time.Time      // identifies a member's event, by its time on that member's clock
+	Kind     survey.Kind    `json:"kind"`
+	Text     string         `json:"text"`
+	Critical bool           `json:"critical"`
+	// From and To are Unix times in milliseconds. To is zero until the problem is seen to have ended, and
 	// equals From for an instantaneous event.
 	From int64 `json:"from"`
 	To   int64 `json:"to"`
+	// Unobserved is set if nothing has shown, for some time after Seen, whether the problem persisted. It may
+	// have ended at any time between Seen and To.
+	Unobserved bool  `json:"unobserved"`
+	Seen       int64 `json:"seen"`
+	// Interrupted is set if there was such a time before Seen.
+	Interrupted bool `json:"interrupted"`
+}
+
+func (m *model) addNote(n *note) {
+	m.notes = append(m.notes, n)
+	m.trimNotes()
 }
 
 // addInstantNote records something instantaneous that a poll has shown.
 func (m *model) addInstantNote(kind survey.Kind, at time.Time, text string) {
-	m.notes = append(m.notes, &note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()})
-	m.trimNotes()
+	m.addNote(&note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()})
 }
 
 // addEventNote records a member's event unless it is already recorded.
@@ -44,17 +59,16 @@ func (m *model) addEventNote(kind survey.Kind, e *status.Event) {
 	}
 
 	at := m.localTime(e).UnixMilli()
-	m.notes = append(m.notes, &note{reported: e.Time, Kind: kind, Text: text, From: at, To: at})
-	m.trimNotes()
+	m.addNote(&note{reported: e.Time, Kind: kind, Text: text, From: at, To: at})
 }
 
-// trimNotes drops the oldest finished notes until at most maxNotes remain.
+// trimNotes drops the oldest notes, except those of current problems, until at most maxNotes remain.
 func (m *model) trimNotes() {
 	slices.SortStableFunc(m.notes, func(a, b *note) int { return cmp.Compare(a.From, b.From) })
 
 	extra := len(m.notes) - maxNotes
 	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
-		if n.To == 0 {
+		if n.To == 0 && !n.Unobserved {
 			return false
 		}
 		extra--
@@ -62,48 +76,68 @@ func (m *model) trimNotes() {
 	})
 }
 
-// track starts a note for each new problem, and ends the notes of problems that are no longer found.
-// Findings are not tracked, because the members remember them.
+// track starts a note for each new problem, and ends the notes of the problems that are seen to be over.
 func (m *model) track(now time.Time) {
-	ongoing := make(map[string]*note)
+	open := make(map[string]*note)
 	for _, n := range m.notes {
 		if n.To == 0 {
-			ongoing[n.title] = n
+			open[n.problem.Title] = n
 		}
 	}
 
 	// Two members may have the same name, and so two problems the same title.
-	seen := make(map[string]bool)
+	shown := make(map[string]bool)
 	for _, p := range m.current.Problems {
-		if p.Kind == survey.KindFinding || seen[p.Title] {
+		if p.Past || shown[p.Title] {
 			continue
 		}
-		seen[p.Title] = true
+		shown[p.Title] = true
 
-		if n := ongoing[p.Title]; n != nil {
-			n.Text = p.Text()
-			delete(ongoing, p.Title)
+		next := noteOf(p, now)
+		if n := open[p.Title]; n != nil {
+			next.From = n.From
+			next.Interrupted = n.Interrupted || n.Unobserved || !isRecent(time.UnixMilli(n.Seen), now)
+			*n = next
 		} else {
-			m.notes = append(m.notes, new(noteOf(&p, now)))
+			m.notes = append(m.notes, &next)
 		}
 	}
 
-	for _, n := range ongoing {
-		n.To = now.UnixMilli()
-	}
 	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
-		return ongoing[n.title] == n && n.To-n.From < minNoteDuration.Milliseconds()
+		return n.To == 0 && !shown[n.problem.Title] && !m.settle(n, now)
 	})
 	m.trimNotes()
 }
 
-func noteOf(p *survey.Problem, from time.Time) note {
+// settle updates the note of a problem that the current assessment lacks, and reports whether it is worth keeping.
+func (m *model) settle(n *note, now time.Time) (keep bool) {
+	seen := time.UnixMilli(n.Seen)
+	isOver := m.current.Refutes(&n.problem)
+	n.Unobserved = !isOver || !isRecent(seen, now)
+	if isOver {
+		n.To = now.UnixMilli()
+	}
+
+	// The members remember their past findings.
+	if n.Kind == survey.KindFinding {
+		return !isOver
+	}
+	lasted := seen.Sub(time.UnixMilli(n.From)) + min(now.Sub(seen), PollInterval)
+	return lasted >= minNoteDuration
+}
+
+// noteOf returns the note for a problem that is seen at the given time.
+func noteOf(p survey.Problem, now time.Time) note {
 	n := note{
-		title:    p.Title,
+		problem:  p,
 		Kind:     p.Kind,
 		Text:     p.Text(),
 		Critical: p.Severity == survey.Outage || p.Severity == survey.Critical,
-		From:     from.UnixMilli(),
+		From:     now.UnixMilli(),
+		Seen:     now.UnixMilli(),
+	}
+	if p.Kind == survey.KindFinding {
+		n.From = p.Time.UnixMilli()
 	}
 	if p.Past {
 		n.To = n.From

@@ -19,15 +19,23 @@ const (
 	sampleTTL = 4 * PollInterval
 )
 
+// NotObserved is the verdict while the latest assessment is too old to count as the present state.
+const NotObserved survey.Verdict = "not observed"
+
 // A View is the data that the page renders. Times are in milliseconds. Members are referred to by
 // ID, except in texts and elections, which use their names.
 type View struct {
-	Now     int64  `json:"now"`
-	Began   int64  `json:"began"`
-	Cluster string `json:"cluster"` // empty until a member has responded
-	Leader  string `json:"leader"`
-	Term    uint64 `json:"term"` // zero if no member responds
-	// These fields are those of a [survey.Assessment]. Verdict is empty until the first round has ended.
+	Now   int64 `json:"now"`
+	Began int64 `json:"began"`
+	// Observed is when the members were last seen as the view shows them, and ValidFor is for how much longer
+	// that counts as the present state.
+	Observed int64  `json:"observed"`
+	ValidFor int64  `json:"validFor"`
+	Cluster  string `json:"cluster"` // empty until a member has responded
+	Leader   string `json:"leader"`
+	Term     uint64 `json:"term"` // zero if no member responds
+	// These fields are those of a [survey.Assessment]. Verdict is empty until the first round has ended, and
+	// may also be NotObserved.
 	Verdict      survey.Verdict   `json:"verdict"`
 	Voters       int              `json:"voters"`
 	Working      int              `json:"working"`
@@ -148,6 +156,8 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 	v := &View{
 		Now:          now.UnixMilli(),
 		Began:        m.began.UnixMilli(),
+		Observed:     m.observedAt.UnixMilli(),
+		ValidFor:     (maxAge - now.Round(0).Sub(m.observedAt)).Milliseconds(),
 		Cluster:      m.cluster,
 		Leader:       optionalID(a.Leader),
 		Term:         a.Term,
@@ -183,20 +193,39 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 	for _, e := range m.elections {
 		shown := *e
 		shown.Steps = append([]electionStep{}, e.Steps...)
+		m.addOutage(&shown)
 		v.Elections = append(v.Elections, shown)
+	}
+
+	if since, ok := m.unobservedSince(now); ok {
+		v.outdate(since)
 	}
 	return v
 }
 
-// allNotes returns the notes of the history, and those of the members' findings.
+// outdate says that nothing has been observed since the given time.
+func (v *View) outdate(since time.Time) {
+	v.Verdict = NotObserved
+	for i := range v.Members {
+		m := &v.Members[i]
+		m.Role = roleUnobserved
+		m.Spans = append(m.Spans, span{From: since.UnixMilli(), Role: roleUnobserved})
+	}
+	for i := range v.Notes {
+		n := &v.Notes[i]
+		n.Unobserved = n.Unobserved || n.To == 0
+	}
+}
+
+// allNotes returns the notes of the history, and those of the members' past findings.
 func (m *model) allNotes() []note {
 	all := []note{}
 	for _, n := range m.notes {
 		all = append(all, *n)
 	}
 	for _, p := range m.current.Problems {
-		if p.Kind == survey.KindFinding {
-			all = append(all, noteOf(&p, p.Time))
+		if p.Past {
+			all = append(all, noteOf(p, p.Time))
 		}
 	}
 
@@ -256,12 +285,14 @@ func (m *model) memberView(x *survey.Member, from time.Time) memberView {
 	return v
 }
 
-// failures returns the errors of the given endpoints that do not belong to any known member.
+// failures returns the errors of the given endpoints that belong to no present or former member.
 func (m *model) failures() []string {
 	all := []string{}
 	for _, answer := range m.current.Answers() {
 		isOwner := func(x *survey.Member) bool { return x.Endpoint == answer.Endpoint }
-		if answer.Err != nil && !answer.Discovered && !slices.ContainsFunc(m.current.Members, isOwner) {
+		wasOwner := func(x formerMember) bool { return x.endpoint == answer.Endpoint }
+		isKnown := slices.ContainsFunc(m.current.Members, isOwner) || slices.ContainsFunc(m.former, wasOwner)
+		if answer.Err != nil && !answer.Discovered && !isKnown {
 			all = append(all, answer.Endpoint+": "+m.text(answer.Err.Error()))
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"strconv"
 	"sync"
 
@@ -47,7 +46,7 @@ type Answer struct {
 	Sidecar *sidecar.State
 	Status  *pb.StatusResponse
 	List    *pb.MemberListResponse
-	Metrics []byte // in Prometheus's text format
+	Metrics Metrics
 }
 
 // header returns the header of one of etcd's responses, or nil if there is none.
@@ -132,25 +131,10 @@ func accountOf(s *status.Member, id fabric.MemberID) (_ status.MemberHealth, ok 
 	return status.MemberHealth{}, false
 }
 
-var (
-	serverIDSeries   = regexp.MustCompile(`etcd_server_id\{server_id="([0-9a-f]+)"\} 1\n`)
-	activePeerSeries = regexp.MustCompile(`etcd_network_active_peers\{Local="[0-9a-f]+",Remote="([0-9a-f]+)"\} 1\n`)
-)
-
-// idsIn returns the member IDs that a pattern finds in a page of metrics.
-func idsIn(page []byte, series *regexp.Regexp) (ids []fabric.MemberID) {
-	for _, match := range series.FindAllSubmatch(page, maxMembers) {
-		if id, err := strconv.ParseUint(string(match[1]), 16, 64); err == nil {
-			ids = append(ids, fabric.MemberID(id))
-		}
-	}
-	return ids
-}
-
-// ask requests all parts of an answer at once, because some of them may block until ctx ends. It calls
+// ask requests all parts of an answer at once, because some of them may block until the round ends. It calls
 // found with each roster as soon as that has arrived.
-func (c *Collector) ask(ctx context.Context, endpoint string, found func([]status.MemberHealth)) Answer {
-	conn, err := c.connection(endpoint)
+func (r *round) ask(endpoint string, found func([]status.MemberHealth)) Answer {
+	s, conn, err := r.connect(endpoint)
 	if err != nil {
 		return Answer{Endpoint: endpoint, Err: err}
 	}
@@ -159,18 +143,24 @@ func (c *Collector) ask(ctx context.Context, endpoint string, found func([]statu
 	var stateErr, statusErr error
 	var calls sync.WaitGroup
 	calls.Go(func() {
-		a.States, stateErr = c.askState(ctx, conn, endpoint)
+		a.States, stateErr = s.state.get(r, func(ctx context.Context) ([]status.Member, error) {
+			return r.askState(ctx, conn, endpoint)
+		})
 		found((&Answer{States: a.States}).roster())
 	})
 	calls.Go(func() {
-		a.List, _ = pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
+		a.List, _ = s.list.get(r, func(ctx context.Context) (*pb.MemberListResponse, error) {
+			return pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
+		})
 		found((&Answer{List: a.List}).roster())
 	})
-	calls.Go(func() { a.Status, statusErr = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}) })
 	calls.Go(func() {
-		if page, err := c.client.Get(ctx, endpoint, "/metrics"); err == nil && serverIDSeries.Match(page) {
-			a.Metrics = page
-		}
+		a.Status, statusErr = s.status.get(r, func(ctx context.Context) (*pb.StatusResponse, error) {
+			return pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+		})
+	})
+	calls.Go(func() {
+		a.Metrics, _ = s.metrics.get(r, func(ctx context.Context) (Metrics, error) { return r.askMetrics(ctx, endpoint) })
 	})
 	calls.Wait()
 
@@ -186,10 +176,10 @@ func (c *Collector) ask(ctx context.Context, endpoint string, found func([]statu
 		return Answer{Endpoint: endpoint, Err: errLoginRequired}
 	case errors.Is(stateErr, adminclient.ErrNotFound) && a.Metrics != nil:
 		return a
-	case ctx.Err() != nil:
-		return Answer{Endpoint: endpoint, Err: context.Cause(ctx)}
+	case r.ctx.Err() != nil:
+		return Answer{Endpoint: endpoint, Err: context.Cause(r.ctx)}
 	case errors.Is(stateErr, adminclient.ErrNotFound):
-		a.Sidecar, a.Err = c.askSidecar(ctx, endpoint)
+		a.Sidecar, a.Err = r.askSidecar(r.ctx, endpoint)
 		return a
 	}
 	return Answer{Endpoint: endpoint, Err: stateErr}
@@ -211,6 +201,20 @@ func (c *Collector) askState(ctx context.Context, conn *grpc.ClientConn, endpoin
 		return nil, err
 	}
 	return []status.Member{state}, nil
+}
+
+// askMetrics returns nil if the endpoint's metrics are not those of etcd.
+func (c *Collector) askMetrics(ctx context.Context, endpoint string) (Metrics, error) {
+	page, err := c.client.Get(ctx, endpoint, "/metrics")
+	if err != nil {
+		return nil, err
+	}
+
+	metrics, err := ParseMetrics(page)
+	if err != nil || metrics[serverIDMetric] == nil {
+		return nil, err
+	}
+	return metrics, nil
 }
 
 func (c *Collector) askSidecar(ctx context.Context, endpoint string) (*sidecar.State, error) {

@@ -29,6 +29,8 @@ const (
 
 // Evidence is what an assessment is based on.
 type Evidence struct {
+	// Asked and Time are when the round began and ended.
+	Asked   time.Time
 	Time    time.Time
 	Answers []Answer
 	// Probes holds the result of the writes through each member that was probed.
@@ -100,6 +102,9 @@ var verdicts = map[Severity]Verdict{Outage: Unavailable, Critical: Degraded, War
 
 // Answers returns what the endpoints have said. The given ones come first, in their order.
 func (a *Assessment) Answers() []Answer { return a.evidence.Answers }
+
+// Asked returns when the members were asked. What they have said may have ceased to be true at any time since.
+func (a *Assessment) Asked() time.Time { return a.evidence.Asked }
 
 // newestAnswer returns the answer with a roster whose member has applied most, or nil if there is none.
 func newestAnswer(answers []Answer) (newest *Answer) {

@@ -72,6 +72,21 @@ func (s *scene) leaderOf(i int) fabric.MemberID {
 	return idOf(1)
 }
 
+// addSeries adds a line in Prometheus's text format to the metrics of an answer.
+func addSeries(a *Answer, format string, args ...any) {
+	added, err := ParseMetrics(fmt.Appendf(nil, format, args...))
+	if err != nil {
+		panic(err)
+	}
+	for name, family := range a.Metrics {
+		if added[name] != nil {
+			family.Metric = append(family.Metric, added[name].Metric...)
+		}
+		added[name] = family
+	}
+	a.Metrics = added
+}
+
 func (s *scene) answer(i int) Answer {
 	a := Answer{Endpoint: urlOf(i), Discovered: true}
 	if slices.Contains(s.dead, i) || slices.Contains(s.hidden, i) {
@@ -89,7 +104,7 @@ func (s *scene) answer(i int) Answer {
 		RaftIndex:        s.applied(i),
 		RaftAppliedIndex: s.applied(i),
 	}
-	a.Metrics = fmt.Appendf(nil, "etcd_server_id{server_id=%q} 1\n", idOf(i))
+	addSeries(&a, "etcd_server_id{server_id=%q} 1\n", idOf(i))
 
 	for _, j := range s.members() {
 		a.List.Members = append(a.List.Members, &pb.Member{
@@ -99,7 +114,7 @@ func (s *scene) answer(i int) Answer {
 			IsLearner:  slices.Contains(s.learners, j),
 		})
 		if s.hears(i, j) {
-			a.Metrics = fmt.Appendf(a.Metrics, "etcd_network_active_peers{Local=%q,Remote=%q} 1\n", idOf(i), idOf(j))
+			addSeries(&a, "etcd_network_active_peers{Local=%q,Remote=%q} 1\n", idOf(i), idOf(j))
 		}
 	}
 
@@ -191,6 +206,12 @@ func TestVerdictToleranceAndProblemsFollowFromAnswers(t *testing.T) {
 		"stock": {
 			scene: scene{stock: everyone},
 			want:  "healthy, tolerates 1, may stop [m1, m2 and m3]",
+		},
+		"stock etcd counts a connection twice": {
+			scene: scene{stock: everyone, edit: func(_ int, a *Answer) {
+				a.Metrics[activePeersMetric].Metric[1].Untyped.Value = new(2.0)
+			}},
+			want: "healthy, tolerates 1, may stop [m1, m2 and m3]",
 		},
 		"an older stock release shows only the leader's links": {
 			scene: scene{stock: everyone, version: "3.6.17"},

@@ -3,8 +3,12 @@ package survey
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,6 +39,8 @@ func newCollector(t *testing.T, endpoints ...string) *Collector {
 	t.Cleanup(client.Close)
 
 	c := NewCollector(client)
+	c.polling.limit = time.Hour
+	c.polling.grace = time.Hour
 	t.Cleanup(c.Close)
 	return c
 }
@@ -47,7 +53,7 @@ func TestCollectorDoesNotWaitForHungMembers(t *testing.T) {
 	state := new(scene).state(1)
 	state.Health.Members[2].ClientURLs = []string{serve(t, hang).URL}
 	c := newCollector(t, serve(t, hang).URL, serveState(t, state).URL)
-	c.grace = time.Millisecond
+	c.polling.grace = time.Millisecond
 
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
@@ -66,6 +72,50 @@ func TestCollectorDoesNotWaitForHungMembers(t *testing.T) {
 	}
 	if answers[2].Err == nil {
 		t.Error("the hung endpoint that was discovered has no error")
+	}
+}
+
+func TestObserverUsesAnswerThatWasLateForItsRound(t *testing.T) {
+	// The slow member answers each request only after the round that has sent it.
+	turns := make(chan struct{})
+	defer close(turns)
+	slow := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == status.DebugPath {
+			<-turns
+			json.NewEncoder(w).Encode([]status.Member{new(scene).state(2)})
+		}
+	})
+	c := newCollector(t, serveState(t, new(scene).state(1)).URL, slow.URL)
+	c.polling.grace = time.Millisecond
+
+	if err := c.Observe(t.Context()).Answers()[1].Err; !errors.Is(err, errLateForPoll) {
+		t.Fatalf("the slow member's first error is %v, want %v", err, errLateForPoll)
+	}
+	turns <- struct{}{}
+	poll.Until(t, "the late answer is used", func() bool { return c.Observe(t.Context()).Member(idOf(2)).State != nil })
+
+	c.sources[slow.URL].state.late.began = time.Now().Add(-2 * c.polling.limit)
+	if c.Observe(t.Context()).Member(idOf(2)).State != nil {
+		t.Error("an old answer is still used")
+	}
+}
+
+func TestSilenceIsExplainedByTLSSettings(t *testing.T) {
+	secure := httptest.NewUnstartedServer(nil)
+	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
+	secure.StartTLS()
+	defer secure.Close()
+	plain := serve(t, http.NotFound)
+
+	for endpoint, want := range map[string]string{
+		secure.URL: "the members' certificates are from an unknown CA",
+		"http://" + secure.Listener.Addr().String(): "the members require TLS",
+		"https://" + plain.Listener.Addr().String(): "the members do not use TLS",
+	} {
+		p := newCollector(t, endpoint).Observe(t.Context()).Problems[0]
+		if p.Title != want || strings.Contains(p.Advice, "quorum") {
+			t.Errorf("%s: the problem is %q with the advice %q, want %q", endpoint, p.Title, p.Advice, want)
+		}
 	}
 }
 

@@ -43,6 +43,7 @@ func (a *Assessment) reportFindings(damageIsShared bool) {
 	for _, p := range merged {
 		by := slices.Compact(reporters[key{title: p.Title, past: p.Past}])
 		p.Kind = KindFinding
+		p.scope.reporters = idsOf(by...)
 		p.Detail = fmt.Sprintf("according to %s: %s", list(by), p.Detail)
 		if p.Past {
 			p.Severity = Notice
@@ -181,5 +182,6 @@ func (a *Assessment) sharedDamage() *Problem {
 			"If all have it, a new member would copy it: keep the members, and see the runbook.",
 		Runbook: status.DamagedData.Runbook(),
 		Time:    first.Since,
+		scope:   scope{reporters: idsOf(damaged...)},
 	}
 }

@@ -46,7 +46,7 @@ func (m *Member) hears(other *Member) hearing {
 		return heard
 	case m.Metrics == nil:
 		return unsaid
-	case !slices.Contains(m.activePeers, other.Member):
+	case !m.Metrics.isActive(other.Member):
 		return unheard
 	case timesOutStreams(m.Status.GetVersion()):
 		return heard

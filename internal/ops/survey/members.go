@@ -37,11 +37,10 @@ type Member struct {
 	// These parts of the member's answers may be nil.
 	State   *status.Member     `json:"-"`
 	Status  *pb.StatusResponse `json:"-"`
-	Metrics []byte             `json:"-"`
+	Metrics Metrics            `json:"-"`
 
-	activePeers []fabric.MemberID // from Metrics
-	peerURLs    []string
-	overdue     bool // only Evidence.Due shows that the member is behind
+	peerURLs []string
+	overdue  bool // only Evidence.Due shows that the member is behind
 }
 
 // Member returns the member with the given ID, or nil.
@@ -97,7 +96,6 @@ func (a *Assessment) setMembers(roster []status.MemberHealth) {
 // gRPC and metrics, and the URL of a proxy leads to several members.
 func (a *Assessment) distribute(answer *Answer) {
 	state := answer.state()
-	scraped := idsIn(answer.Metrics, serverIDSeries)
 
 	for _, listed := range answer.List.GetMembers() {
 		if m := a.Member(fabric.MemberID(listed.GetID())); m != nil {
@@ -112,9 +110,8 @@ func (a *Assessment) distribute(answer *Answer) {
 			m.State = state
 			answered = true
 		}
-		if slices.Contains(scraped, m.Member) {
+		if answer.Metrics.areOf(m.Member) {
 			m.Metrics = answer.Metrics
-			m.activePeers = idsIn(answer.Metrics, activePeerSeries)
 			answered = true
 		}
 

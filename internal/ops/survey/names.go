@@ -44,11 +44,20 @@ var idPattern = regexp.MustCompile(`(member remove |[/-])?\b[0-9a-f]{10,16}\b`)
 
 // WithNames replaces the member IDs in text with names, except in commands and file names.
 func (a *Assessment) WithNames(text string) string {
+	for _, m := range a.Members {
+		text = WithName(text, m.Member, m.Label())
+	}
+	return text
+}
+
+// WithName is like WithNames, for one member.
+func WithName(text string, id fabric.MemberID, name string) string {
+	if !strings.Contains(text, id.String()) {
+		return text
+	}
 	return idPattern.ReplaceAllStringFunc(text, func(match string) string {
-		for _, m := range a.Members {
-			if m.Member.String() == match {
-				return m.Label()
-			}
+		if match == id.String() {
+			return name
 		}
 		return match
 	})

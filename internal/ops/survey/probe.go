@@ -33,7 +33,7 @@ const (
 // change nothing through each voter that seems to work. Nothing else reveals that the disk of an idle stock
 // member hangs, or that a member accepts no entries.
 func (c *Collector) Inspect(ctx context.Context) *Assessment {
-	a := Assess(c.collect(ctx))
+	a := Assess(c.collect(ctx, c.inspecting))
 	for n := 1; a.Leader != 0; n++ {
 		after := c.awaitProbes(ctx, a)
 		isStable := after.Leader == a.Leader && after.Term == a.Term
@@ -61,7 +61,7 @@ func (c *Collector) awaitProbes(ctx context.Context, before *Assessment) *Assess
 	deadline := time.Now().Add(applyGraces * c.grace)
 	for {
 		isLast := time.Now().After(deadline)
-		e := c.collect(ctx)
+		e := c.collect(ctx, c.inspecting)
 		e.Probes = probes
 		e.Due = due
 
@@ -117,7 +117,7 @@ func (c *Collector) write(ctx context.Context, m *Member) error {
 	ctx, cancel := context.WithTimeout(c.withToken(ctx), timeout)
 	defer cancel()
 
-	conn, err := c.connection(m.Endpoint)
+	_, conn, err := c.connect(m.Endpoint)
 	if err != nil {
 		return err
 	}

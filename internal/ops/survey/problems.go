@@ -62,6 +62,7 @@ type Problem struct {
 
 	unconfirmed bool // evidence is lacking, and there may be no fault
 	latent      bool // the fault does no harm until a member restarts
+	scope       scope
 }
 
 // Text returns the title and the detail.
@@ -78,6 +79,14 @@ func (a *Assessment) report(p *Problem) {
 		p.Title = Clip(p.Title, MaxText)
 		p.Detail = Clip(a.WithNames(p.Detail), MaxText)
 		a.Problems = append(a.Problems, *p)
+	}
+}
+
+// reportLink adds a problem of the link between two members, unless it is nil.
+func (a *Assessment) reportLink(p *Problem, x, y *Member) {
+	if p != nil {
+		p.scope.links = idsOf(x, y)
+		a.report(p)
 	}
 }
 
@@ -106,13 +115,13 @@ func (a *Assessment) findProblems() {
 	for x, y := range pairs(inContact) {
 		matters := x.Works && y.Works && !x.Learner && !y.Learner
 		if matters || a.Link(x, y) != Untested || loss(x, y) >= health.HeavyLoss {
-			a.report(a.pairProblem(x, y))
+			a.reportLink(a.pairProblem(x, y), x, y)
 		}
 
 		// Heavy loss has been reported above.
 		isBlamed := a.blamesLink(x, y) || a.blamesLink(y, x)
 		if isBlamed && loss(x, y) < health.HeavyLoss {
-			a.report(lossProblem(x, y))
+			a.reportLink(lossProblem(x, y), x, y)
 		}
 	}
 
@@ -153,9 +162,14 @@ func (a *Assessment) reportSilence() {
 			"without a quorum does not answer until a majority of the voters runs: start the others too. " +
 			"If a majority runs, look in their logs for a rolled-back member that withholds its vote.",
 		Runbook: status.RunbookURL + "#lost-quorum",
+		scope:   scope{silence: true},
 	}
 
-	switch {
+	switch mismatch := a.tlsMismatch(); {
+	case mismatch != nil:
+		p.Title = mismatch.Cause
+		p.Advice = "Correct the command line: " + mismatch.Remedy + "."
+		p.Runbook = ""
 	case a.isRefused():
 		p.Title = "the members refuse access"
 		p.Advice = "Pass the same credentials as to etcdctl."
@@ -168,6 +182,16 @@ func (a *Assessment) reportSilence() {
 		p.Advice = "Pass the client URL of a voter, not that of a learner or a proxy. " + p.Advice
 	}
 	a.report(p)
+}
+
+// tlsMismatch returns the first error that shows that the TLS settings do not suit an endpoint, or nil.
+func (a *Assessment) tlsMismatch() *adminclient.TLSError {
+	for _, answer := range a.Answers() {
+		if mismatch, ok := errors.AsType[*adminclient.TLSError](answer.Err); ok {
+			return mismatch
+		}
+	}
+	return nil
 }
 
 func (a *Assessment) isRefused() bool {
@@ -217,6 +241,7 @@ func (a *Assessment) alarmProblem(kind string) *Problem {
 		Title:    "writes fail because of the alarm " + kind,
 		Advice:   "Remove its cause, and run 'etcdctl alarm disarm'.",
 		Runbook:  status.RunbookURL + "#etcds-alarms",
+		scope:    scope{alarm: true},
 	}
 	if kind != "NOSPACE" {
 		return p
@@ -249,10 +274,12 @@ func memberProblem(m *Member) *Problem {
 			p.Runbook = m.Cause.Runbook()
 		}
 		p.unconfirmed = m.Cause == Unconfirmed
+		p.scope.cause = m.Cause
 	case m.Err != nil:
 		p.Severity = Notice
 		p.Title = m.Label() + " answers only its peers"
 		p.Detail = m.Err.Error()
+		p.scope.unanswered = true
 	default:
 		return nil
 	}
@@ -285,6 +312,7 @@ func (a *Assessment) reportDisruptive() {
 			Advice: "This is no proof, because a faulty member can raise a correct one's term. " +
 				"Search its log for \"higher term\", and compare its --election-timeout and --pre-vote.",
 			Runbook: status.RunbookURL + "#raftdvmemberdisruptive",
+			scope:   scope{reporters: idsOf(witnesses...)},
 		})
 	}
 }
@@ -300,15 +328,21 @@ func (a *Assessment) reportOrder() {
 		}
 	}
 
-	notice := func(title, detail string) {
-		a.report(&Problem{Kind: KindOrder, Severity: Notice, Title: title, Detail: detail})
+	notice := func(m *Member, predicate, detail string) {
+		a.report(&Problem{
+			Kind:     KindOrder,
+			Severity: Notice,
+			Title:    m.Label() + " " + predicate,
+			Detail:   detail,
+			scope:    scope{reporters: idsOf(m)},
+		})
 	}
 	for _, m := range a.Members {
 		if o := m.Order(); o != nil && o.Bypassing != "" {
-			notice(m.Label()+" sends messages outside the order", status.ExplainBypass(o.Bypassing))
+			notice(m, "sends messages outside the order", status.ExplainBypass(o.Bypassing))
 		}
 		if m.Running && slices.Contains(newest.Outside, m.Member) {
-			notice(m.Label()+" is not in the view",
+			notice(m, "is not in the view",
 				"messages to it travel outside the order; if this lasts, check its disk, links and clock")
 		}
 	}

@@ -2,9 +2,7 @@ package survey
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -109,22 +107,15 @@ func (s *Streak) checkQuorum(newest *Assessment, stopped *Member) error {
 
 // hasWorked reports whether one process of a member has worked in all inspections.
 func (s *Streak) hasWorked(id fabric.MemberID) bool {
-	incarnations := map[uint64]bool{}
-	startTimes := map[string]bool{}
+	var processes []Process
 	for _, a := range s.inspections {
 		m := a.Member(id)
-		if m == nil || !m.Works {
+		if m == nil || !m.Works || slices.ContainsFunc(processes, m.Process().Differs) {
 			return false
 		}
-
-		if m.State != nil {
-			incarnations[m.State.Incarnation] = true
-		}
-		if match := startTimeSeries.FindSubmatch(m.Metrics); match != nil {
-			startTimes[string(match[1])] = true
-		}
+		processes = append(processes, m.Process())
 	}
-	return len(incarnations) <= 1 && len(startTimes) <= 1
+	return true
 }
 
 // hasBeenLinked reports whether the link between two members has counted in all inspections, and has not
@@ -137,33 +128,16 @@ func (s *Streak) hasBeenLinked(x, y fabric.MemberID) bool {
 // hasLostContact reports whether a member has counted an interruption of its link with a peer. Stock etcd
 // notices only those that close its connections, which a silence does after five seconds.
 func (s *Streak) hasLostContact(member, peer fabric.MemberID) bool {
-	disconnections := map[string]bool{}
+	disconnections := map[float64]bool{}
 	silences := map[uint64]bool{}
 	for _, a := range s.inspections {
 		m := a.Member(member)
 		if m.Metrics != nil {
-			disconnections[m.disconnections(peer)] = true
+			disconnections[m.Metrics.disconnections(peer)] = true
 		}
 		if link, ok := m.ownLink(a.Member(peer)); ok {
 			silences[link.Silences] = true
 		}
 	}
 	return len(disconnections) > 1 || len(silences) > 1
-}
-
-var (
-	startTimeSeries = regexp.MustCompile(`\nprocess_start_time_seconds (\S+)\n`)
-	// etcd creates this series at the first disconnection.
-	disconnectionSeries = regexp.MustCompile(
-		`etcd_network_disconnected_peers_total\{Local="[0-9a-f]+",Remote="([0-9a-f]+)"\} (\S+)\n`)
-)
-
-// disconnections returns how often m has lost its link with a peer, according to m.Metrics.
-func (m *Member) disconnections(peer fabric.MemberID) string {
-	for _, match := range disconnectionSeries.FindAllSubmatch(m.Metrics, -1) {
-		if string(match[1]) == strconv.FormatUint(uint64(peer), 16) {
-			return string(match[2])
-		}
-	}
-	return "0"
 }

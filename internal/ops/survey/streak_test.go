@@ -62,9 +62,9 @@ func (h *history) addCounters(at time.Duration, i int, a *Answer) {
 	isStock := len(a.States) == 0
 
 	if c, ok := h.crashes[i]; ok && isStock {
-		a.Metrics = fmt.Appendf(a.Metrics, "process_start_time_seconds %d\n", c.count(at))
+		addSeries(a, "process_start_time_seconds %d\n", 1+c.count(at))
 	} else if ok {
-		a.States[0].Incarnation = c.count(at)
+		a.States[0].Incarnation = 1 + c.count(at)
 	}
 
 	for link, c := range h.flaps {
@@ -74,7 +74,7 @@ func (h *history) addCounters(at time.Duration, i int, a *Answer) {
 			health := a.States[0].Health
 			health.OwnLinks = append(health.OwnLinks, status.LinkHealth{Peer: idOf(link[1]), Silences: c.count(at)})
 		case c.count(at) > 0:
-			a.Metrics = fmt.Appendf(a.Metrics, disconnections, idOf(i), idOf(link[1]), c.count(at))
+			addSeries(a, disconnections, idOf(i), idOf(link[1]), c.count(at))
 		}
 	}
 }
@@ -195,11 +195,7 @@ func TestRandomHistoriesCatchWeakerRules(t *testing.T) {
 		}
 	}
 	hideSeries := func(name string) func(*Member) {
-		return func(m *Member) {
-			if m.Metrics != nil {
-				m.Metrics = []byte(strings.ReplaceAll(string(m.Metrics), name, "hidden"))
-			}
-		}
+		return func(m *Member) { delete(m.Metrics, name) }
 	}
 
 	for name, newDecider := range map[string]func() decider{
@@ -209,8 +205,8 @@ func TestRandomHistoriesCatchWeakerRules(t *testing.T) {
 		"every fault prevents a yes": func() decider {
 			return func(*Assessment, string) bool { return false }
 		},
-		"reconnections are missed":          blinded(hideSeries("disconnected_peers")),
-		"restarts of stock etcd are missed": blinded(hideSeries("process_start_time")),
+		"reconnections are missed":          blinded(hideSeries(disconnectionsMetric)),
+		"restarts of stock etcd are missed": blinded(hideSeries(startTimeMetric)),
 		"silences are missed": blinded(func(m *Member) {
 			if m.State != nil {
 				m.State.Health.OwnLinks = nil

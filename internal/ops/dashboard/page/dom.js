@@ -22,18 +22,26 @@ export function show(id, ...children) {
   patch(document.getElementById(id), html("div", null, children))
 }
 
+// patch matches children by their attribute "key", and those without one by their order.
 function patch(have, want) {
-  const old = [...have.childNodes], next = [...want.childNodes]
-  old.slice(next.length).forEach(n => n.remove())
+  const keyOf = n => n.getAttribute?.("key") ?? null
+  const old = new Map(), next = [...want.childNodes]
+  for (const o of have.childNodes) old.get(keyOf(o))?.push(o) ?? old.set(keyOf(o), [o])
+  const matches = next.map(n => old.get(keyOf(n))?.shift())
+  for (const unused of old.values()) unused.forEach(o => o.remove())
+
   next.forEach((n, i) => {
-    const o = old[i]
-    if (!o) return have.append(n)
-    if (o.nodeName != n.nodeName) return o.replaceWith(n)
-    if (n instanceof Text) return o.data == n.data || (o.data = n.data)
-    for (const name of o.getAttributeNames()) if (!n.hasAttribute(name)) o.removeAttribute(name)
-    for (const {name, value} of n.attributes) if (o.getAttribute(name) != value) o.setAttribute(name, value)
-    patch(o, n)
+    const o = matches[i], kept = o?.nodeName == n.nodeName ? o : n
+    kept == o ? update(o, n) : o?.remove()
+    if (have.childNodes[i] != kept) have.insertBefore(kept, have.childNodes[i] ?? null)
   })
+}
+
+function update(o, n) {
+  if (n instanceof Text) return o.data == n.data || (o.data = n.data)
+  for (const name of o.getAttributeNames()) if (!n.hasAttribute(name)) o.removeAttribute(name)
+  for (const {name, value} of n.attributes) if (o.getAttribute(name) != value) o.setAttribute(name, value)
+  patch(o, n)
 }
 
 // width returns the inner width of a card in pixels. Charts are drawn at that width instead of being scaled, so that their text keeps its size.

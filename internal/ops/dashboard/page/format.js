@@ -9,12 +9,12 @@ export const roles = {
   down: {sign: "✕", word: "down"},
   unknown: {sign: "?", word: "no response"},
   added: {sign: "+", word: "not started"},
+  unobserved: {sign: "…", word: "not observed"},
 }
 
 export const number = n => n.toLocaleString("en", {maximumFractionDigits: n < 10 ? 1 : 0})
 export const count = (n, noun) => `${number(n)} ${noun}${n == 1 ? "" : "s"}`
 export const clock = t => new Date(t).toLocaleTimeString("en-GB")
-export const short = (name, n) => name.length > n ? name.slice(0, 2) + "…" + name.slice(3 - n) : name // keep the end, where names usually differ
 
 // moment formats a time of day, and adds the date if the time is more than 12 hours ago.
 export const moment = (t, now) => now - t < 12 * 3600e3 ? clock(t) : new Date(t).toLocaleDateString("en-GB", {day: "numeric", month: "short"}) + " " + clock(t)
@@ -37,13 +37,17 @@ export const bytes = n => n < 2 ** 20 ? `${number(n / 2 ** 10)} KiB` : n < 2 ** 
 
 export const nameOf = (view, id) => view.members.find(m => m.id == id)?.name ?? id
 
-export const via = (view, l) => `via ${short(nameOf(view, l.via), 8) || "relay"}`
-
 // tone returns the class of a member's cause: bad if the member does not count toward a quorum, and otherwise warn.
 export const tone = health => health.works ? "warn" : "bad"
 
 // took returns how long the cluster had no leader during an election, or 0 if that was not measured.
 export const took = e => e.detection + e.duration
+
+// outage describes how long the cluster was without a leader before an election, or returns "" if that is not known.
+export function outage(e) {
+  if (e.outage) return `≥ ${latency(e.outage)}`
+  return took(e) ? (e.afterSilence ? "≥ " : "") + latency(took(e)) : ""
+}
 
 export function describe(view, l) {
   const from = nameOf(view, l.from), to = nameOf(view, l.to), rtt = l.rtt ? `, round trip ${latency(l.rtt)}` : ""

@@ -1,7 +1,8 @@
 // Draws the members on a ring, with an arrow for each direction of each link.
 
 import {html, svg} from "./dom.js"
-import {roles, describe, short, tone, via} from "./format.js"
+import {roles, describe, tone} from "./format.js"
+import {label, via} from "./labels.js"
 
 export function map(view, ui, width) {
   const n = view.members.length, height = n > 5 ? 340 : 290, size = n > 6 ? 17 : n > 4 ? 21 : 25
@@ -20,7 +21,7 @@ export function map(view, ui, width) {
     svg(n > 5 ? "svg.ring.crowded" : "svg.ring", {width, height, role: "group", "aria-label": "Members and their links"},
       svg("g", null, view.links.map(l => arrow(view, ui, l, places, size))),
       svg("g", null, view.links.filter(l => l.state == "relay").map(l => relay(view, l, places))),
-      view.members.map(m => node(m, ui, places.get(m.id), size, height))),
+      view.members.map(m => node(view, m, ui, places.get(m.id), size, height))),
     n > 1 && html("p.legend", null, key("up", "direct"), key("relay", "relayed"), key("cut", "cut"), key("absent", "no data")),
   ]
 }
@@ -45,14 +46,14 @@ function relay(view, l, places) {
   return (!both || l.from < l.to) && svg("text.via", {x: a.x + (b.x - a.x) * t, y: a.y + (b.y - a.y) * t}, via(view, l))
 }
 
-function node(m, ui, {x, y}, size, height) {
-  const cause = m.health?.cause, {sign} = roles[m.role], word = cause || roles[m.role].word, first = y < height / 2 - 1 ? -size - 22 : size + 18
+function node(view, m, ui, {x, y}, size, height) {
+  const cause = m.role != "unobserved" && m.health.cause, {sign} = roles[m.role], word = cause || roles[m.role].word, first = y < height / 2 - 1 ? -size - 22 : size + 18
   return svg(`g.node.${m.role}${cause ? `.ill.${tone(m.health)}` : ""}`, {
-    transform: `translate(${x} ${y})`, "data-member": m.id, tabindex: 0, role: "button", "aria-pressed": ui.member == m.id, "aria-label": `${m.name}, ${word}`,
+    transform: `translate(${x} ${y})`, key: m.id, "data-member": m.id, tabindex: 0, role: "button", "aria-pressed": ui.member == m.id, "aria-label": `${m.name}, ${word}`,
   },
     svg("circle.halo", {r: size + 5}),
     svg("circle.body", {r: size}),
     svg("text.sign", {"font-size": size * 0.85}, sign),
-    svg("text.name", {y: first}, short(m.name, 12)),
+    svg("text.name", {y: first}, label(view, m.id, 12)),
     svg("text.word", {y: first + 14}, word))
 }

@@ -1,7 +1,8 @@
 // Draws elections, roles, latency and write rate on a shared time axis.
 
 import {html, svg} from "./dom.js"
-import {roles, clock, count, latency, number, short, took} from "./format.js"
+import {roles, clock, count, latency, number, outage, took} from "./format.js"
+import {label} from "./labels.js"
 
 // The selectable time windows, keyed by their length in seconds. mark is the number of seconds between axis ticks.
 export const windows = {60: {name: "1 min", mark: 5}, 300: {name: "5 min", mark: 60}, 3600: {name: "1 h", mark: 900}}
@@ -44,7 +45,7 @@ function axis({view, x, width}, begin, every, y) {
 
 function lane({view, x, width}, m, y, height) {
   return svg("g", null,
-    svg("text.end.name", {x: left - 8, y: y + height / 2 + 4}, short(m.name, 7)),
+    svg("text.end.name", {x: left - 8, y: y + height / 2 + 4}, label(view, m.id, 7)),
     svg("rect.track", {x: left, y, width: width - left, height, rx: 3}),
     m.spans.map((s, i) => {
       const from = x(s.from), extent = x(m.spans[i + 1]?.from ?? view.now) - from, {sign, word} = roles[s.role]
@@ -60,13 +61,13 @@ function elections({view, x, width}, begin, bottom) {
   let free = width + 8
   return view.elections.filter(e => e.at > begin).reverse().map((e, i, all) => {
     const rise = e.rise > e.rounds ? `, term +${e.rise}` : ""
-    const labels = took(e) ? [`${latency(took(e))}, ${count(e.rounds, "round")}${rise}`, latency(took(e))] : [`term ${e.term}`]
+    const labels = took(e) ? [`${outage(e)}, ${count(e.rounds, "round")}${rise}`, outage(e)] : [outage(e) || `term ${e.term}`]
     const at = x(e.at), extent = text => 6.8 * text.length + 10
-    const after = labels.find(l => at + extent(l) < free - 8), label = after ?? labels.find(l => at - extent(l) > (all[i + 1] ? x(all[i + 1].at) + 8 : 0))
-    free = label && !after ? at - extent(label) : at
+    const after = labels.find(l => at + extent(l) < free - 8), text = after ?? labels.find(l => at - extent(l) > (all[i + 1] ? x(all[i + 1].at) + 8 : 0))
+    free = text && !after ? at - extent(text) : at
     return svg("g.flag", {"data-election": e.term}, svg("title", null, `${e.leader} was elected in term ${e.term}: ${labels[0]}`),
       svg("path.stem", {d: `M${at} 14V${bottom}`}), svg("path.pin", {d: `M${at} 5l6 6l-6 6l-6 -6z`}),
-      label && svg(after ? "text" : "text.end", {x: at + (after ? 10 : -10), y: 15}, label))
+      text && svg(after ? "text" : "text.end", {x: at + (after ? 10 : -10), y: 15}, text))
   })
 }
 
@@ -98,7 +99,8 @@ function latencies({view, x, width, at}, top) {
       svg("path.fill.mean", {d: area(run, x, p => y(p.mean), top + latencyHeight)}),
       svg("path.curve.p99", {d: line(run, x, p => y(p.p99))}), svg("path.curve.mean", {d: line(run, x, p => y(p.mean))})]),
     !all.length && svg("text.middle.empty", {x: (left + width) / 2, y: top + latencyHeight / 2 + 4},
-      view.points.length ? "No writes in this time window" : "No metrics in this time window"),
+      view.points.some(p => p.failed) ? "No write is known to have succeeded"
+        : view.points.length ? "No writes in this time window" : "No metrics in this time window"),
   ]
 }
 
