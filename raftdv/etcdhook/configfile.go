@@ -48,17 +48,23 @@ func FromConfigFile(text []byte) (Settings, error) {
 
 // withMerged adds to written the keys that only merged has, at every level. Both describe the same YAML map.
 func withMerged(written yaml.MapSlice, merged map[any]any) yaml.MapSlice {
+	// The map has the value of the last occurrence of a key.
+	last := map[any]int{}
+	for i, item := range written {
+		last[item.Key] = i
+	}
+
 	var added yaml.MapSlice
 	for key, value := range merged {
-		i := slices.IndexFunc(written, func(item yaml.MapItem) bool { return item.Key == key })
+		i, isWritten := last[key]
 		inner, isMap := value.(map[any]any)
 
 		switch {
-		case i < 0 && isMap:
+		case !isWritten && isMap:
 			added = append(added, yaml.MapItem{Key: key, Value: withMerged(nil, inner)})
-		case i < 0:
+		case !isWritten:
 			added = append(added, yaml.MapItem{Key: key, Value: value})
-		case isMap && !repeats(written[i+1:], key):
+		case isMap:
 			own, _ := written[i].Value.(yaml.MapSlice)
 			written[i].Value = withMerged(own, inner)
 		}
@@ -66,10 +72,6 @@ func withMerged(written yaml.MapSlice, merged map[any]any) yaml.MapSlice {
 
 	slices.SortFunc(added, func(a, b yaml.MapItem) int { return cmp.Compare(keyOf(a), keyOf(b)) })
 	return append(written, added...)
-}
-
-func repeats(items yaml.MapSlice, key any) bool {
-	return slices.ContainsFunc(items, func(item yaml.MapItem) bool { return item.Key == key })
 }
 
 // A fileReader collects the settings and the problems of one file.
