@@ -93,9 +93,28 @@
 //
 // # Monitoring
 //
-// To export metrics, set Config.Registerer to a Prometheus registry. To let the command "raftdv status" inspect
-// the node, serve status.DebugHandler(node.State) over HTTP at /debug/dv. Package
-// [github.com/raftdv/dv/raftdv/admin] serves the same state over gRPC.
+// To export metrics, set Config.Registerer to a Prometheus registry. The alerts in docs/operators/monitoring.md then
+// apply. Serve status.DebugHandler(node.State) over HTTP at /debug/dv, and "raftdv status" judges the group as it
+// does an etcd cluster, with the same exit statuses and --ok-to-stop. Pass the URLs of all members in --endpoints.
+// Package [github.com/raftdv/dv/raftdv/admin] serves the same state over gRPC.
+//
+// To judge its disk, a Node syncs a small file in Config.Dir every 2s. It also reports a hung disk if the program
+// holds a Ready for 0.7s. Health moves no leadership, but elections prefer a healthy member. The command
+// sends no test write, so it misses a stuck program until the next Ready, and one that stalls after Advance. Its
+// --wait should be a minute or more, because a Node tests new connections only every 30s.
+//
+// # Recovering from a lost quorum
+//
+// Start the missing voters if you can. If a majority can never return, build a new cluster from a survivor. That
+// loses the acknowledged writes that the survivor lacks. The example kv does steps 2 and 3 with --recover.
+//
+//  1. Stop all members, and keep the others from restarting, or an old majority can run as a second cluster.
+//     Choose the survivor whose last log entry has the highest term, and then the highest index.
+//  2. Without starting a Node, apply its whole log, also beyond the commit index, but skip configuration changes.
+//  3. Replace its log with a snapshot of that state, whose ConfState has the survivor as the only voter. Set the
+//     commit index to the snapshot's, keep the term, and empty Config.Dir.
+//  4. Call RestartNode with a new Network.ClusterID, which shuts the old members out.
+//  5. Add the other members, each with an empty Storage and Config.Dir.
 //
 // # Limits
 //

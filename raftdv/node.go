@@ -174,6 +174,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	cfg.Network.Peers = n.cluster.firstPeers()
 	cfg.Members = n.cluster.members
 	cfg.Log = n.storage
+	cfg.Health = &transport.HealthConfig{Program: (*healthProgram)(n)}
 	cfg.MaxRetryBytes = n.limit.max
 	cfg.ReceiveSnapshot = n.receiveSnapshot
 	cfg.IgnoreRollbacks = n.cfg.DisableRollbackDetection

@@ -49,7 +49,7 @@ func newStatusCmd() *cobra.Command {
 further failures it tolerates. It then lists each member with its role, its lag in
 entries, the time that its disk takes to sync, and what is wrong with it. A line on the
 features of etcd-dv follows, and then each problem with advice. The members may run
-etcd-dv, stock etcd, or a mixture.
+etcd-dv, stock etcd, or a mixture, or be raftdv.Nodes.
 
 The exit status is 0 if the cluster is healthy, 3 if it is degraded, 4 if it is
 unavailable, 1 if status could not find out, and 64 if the command line is wrong.
@@ -59,8 +59,9 @@ answer may miss a fault of the last ten seconds. It holds for one member at a ti
 --wait, a stock member notices only cuts of five seconds, and the command may outlast --wait.
 
 One endpoint is enough. After the first answer, status waits for the other members for a
-fifth of the timeout. Sidecars and programs that use the library get no verdict: status
-prints their details, and fails if any of them does not respond.
+fifth of the timeout. Pass the endpoints of all Nodes, which advertise none. Sidecars and
+other users of the library get no verdict: status prints their details, and fails if any
+of them does not respond.
 
 With --watch, status needs client URLs of etcd-dv, and reconnects if a member fails. It
 prints changes of health, routes, links, elections and the order, each with its time on
@@ -266,7 +267,7 @@ func verdictError(a *survey.Assessment) error {
 	return errors.New("the state of the cluster is unknown")
 }
 
-// hasVerdict returns false if the endpoints are not those of etcd members.
+// hasVerdict returns false if the endpoints are not those of etcd members or Nodes.
 func hasVerdict(a *survey.Assessment) bool {
 	return a.Verdict != survey.Unknown || !slices.ContainsFunc(givenEndpoints(a), neverReportsHealth)
 }

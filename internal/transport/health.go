@@ -172,6 +172,7 @@ type healthReporter struct {
 
 	// These fields are guarded by driver.mu.
 	labels    map[fabric.MemberID]Label
+	joint     bool
 	last      map[fabric.MemberID]status.MemberHealth // as of the last change
 	limit     reportLimit
 	transfers map[status.Cause]uint64
@@ -265,6 +266,8 @@ func (r *healthReporter) describe() *status.Health {
 
 	arbiter := r.driver.engine.Arbiter()
 	h := &status.Health{
+		Node:      !r.inEtcd(),
+		Joint:     r.joint,
 		Term:      arbiter.State().Term,
 		Leader:    arbiter.TrustedLeader(),
 		Members:   []status.MemberHealth{},

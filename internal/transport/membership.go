@@ -145,6 +145,7 @@ func (s *membership) refresh() {
 	s.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		s.driver.network = network
 		s.health.labels = members.Labels
+		s.health.joint = len(members.Outgoing) > 0
 		e.Configured(now, m) // The applied index advances even while the members stay the same.
 		s.applyMembers(e, now, arbitrated)
 		tooFast := s.applyMode(e, now)

@@ -10,14 +10,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Health is what one etcd member knows about the health of all members, including its own.
+// Health is what one member knows about the health of all members, including its own.
 type Health struct {
+	// Node is set if the members are raftdv.Nodes, which have neither names nor client URLs.
+	Node bool `json:"node,omitempty"`
 	// Term is the highest term that the reporting member knows, and Leader is its leader. Leader is zero
 	// if the term has none, or if the reporting member suspects that it has failed.
 	Term   uint64          `json:"term"`
 	Leader fabric.MemberID `json:"leader,omitempty"`
 	// Members is sorted by name. It is empty until the reporting member knows the membership.
 	Members []MemberHealth `json:"members"`
+	// Joint is set while the configuration is joint. Members then lacks the voters that are leaving.
+	Joint bool `json:"joint,omitempty"`
 	// Links lists the pairs of members that hear each other without a relay, according to their last
 	// reports. It lacks stock members, and is nil once the cluster has had more than 32 members.
 	Links [][2]fabric.MemberID `json:"links,omitzero"`
@@ -157,7 +161,7 @@ const (
 	CutOff Cause = "cut off"
 	// Defragmenting lasts until the member has caught up after a defragmentation.
 	Defragmenting Cause = "defragmenting"
-	// DiskHung means that a write to the member's log does not return.
+	// DiskHung means that a write to the member's log does not return, or that a Node waits for Advance.
 	DiskHung Cause = "disk hung"
 	// DamagedData means that a record of the member has failed the member's own check, or that the member
 	// is unfit (see [DataUnfit]).

@@ -28,7 +28,7 @@ type Member struct {
 	ClusterFeatures []string `json:"cluster_features"`
 	// Fabrics is in order of preference.
 	Fabrics []Fabric `json:"fabrics"`
-	// Health is nil unless the member is an etcd member.
+	// Health is nil unless the member is an etcd member or a raftdv.Node.
 	Health *Health `json:"health,omitempty"`
 	// Elections is nil if the transport does not know the cluster's membership.
 	Elections *Elections `json:"elections,omitempty"`

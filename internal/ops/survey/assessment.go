@@ -64,6 +64,8 @@ type Assessment struct {
 	Features []Feature `json:"features,omitempty"`
 
 	evidence  Evidence
+	nodes     bool   // the members are raftdv.Nodes, not etcd
+	joint     bool   // the configuration is joint
 	committed uint64 // the leader's commit index, as far as it is known
 	// maxCheckAge, unless it is 0, is the age above which a check of new connections counts as failed.
 	maxCheckAge time.Duration
@@ -82,6 +84,10 @@ func Assess(e Evidence) *Assessment {
 
 	a.Cluster = Clip(newest.cluster(), MaxName)
 	a.Alarms = alarmsIn(newest)
+	if s := newest.state(); s != nil {
+		a.nodes = s.Health.Node
+		a.joint = s.Health.Joint
+	}
 	a.setMembers(newest.roster())
 	a.judgeMembers()
 	a.findProblems()
@@ -92,7 +98,7 @@ func Assess(e Evidence) *Assessment {
 	if len(a.Problems) > 0 {
 		a.Verdict = verdicts[a.Problems[0].Severity]
 	}
-	if a.checkCommits() == nil {
+	if a.checkCommits() == nil && !a.joint {
 		a.Tolerates, _ = a.topology(nil).Tolerates()
 	}
 	return a
@@ -188,7 +194,7 @@ func (a *Assessment) CheckStop(name string) error {
 	}
 
 	matches := a.named(name)
-	if len(matches) == 0 && a.Members[0].Name == "" {
+	if len(matches) == 0 && a.isUnstarted(a.Members[0]) {
 		return fmt.Errorf("no member is called %q yet; %s has not started", name, a.Members[0].Label())
 	}
 	if len(matches) != 1 {
@@ -196,6 +202,9 @@ func (a *Assessment) CheckStop(name string) error {
 	}
 	stopped := matches[0]
 
+	if a.joint {
+		return errors.New(jointTitle)
+	}
 	if !stopped.Learner && a.Voters == a.quorum() {
 		return fmt.Errorf("a cluster of fewer than three voters needs all of them, so %w: "+
 			"add voters, or accept an outage until the member is back", ErrFinal)
@@ -203,7 +212,9 @@ func (a *Assessment) CheckStop(name string) error {
 	if p := a.checkCommits(); p != nil {
 		return errors.New(p.Title)
 	}
-	if !anySucceeded(a.evidence.Probes) {
+
+	// A Node takes no write from outside its program, but probes its own disk.
+	if !a.nodes && !anySucceeded(a.evidence.Probes) {
 		return errors.New("no write could be tried: pass the client URLs of the voters")
 	}
 

@@ -56,6 +56,14 @@ func (a *Assessment) features() []Feature {
 	return features
 }
 
+// setting returns the name that a setting has in etcd-dv or in a Node, whichever the members run.
+func (a *Assessment) setting(etcd, node string) string {
+	if a.nodes {
+		return node
+	}
+	return etcd
+}
+
 // stockReason names the members that run stock etcd, or returns "" if there are none.
 func stockReason(stock []*Member) string {
 	if len(stock) == 0 {
@@ -120,7 +128,7 @@ func (a *Assessment) order(reporters []*Member) (state, reason string) {
 		case m.Learner || m.OutOfContact():
 			// Such a member belongs to no view, which does not affect the others.
 		case o == nil:
-			return "off", "it needs --dv-delivery=ordered at all voters"
+			return "off", "it needs " + a.setting("--dv-delivery=ordered", "OrderedDelivery") + " at all voters"
 		case o.SuspendedReason != "" || o.NoViewReason != "":
 			return "off", cmp.Or(o.SuspendedReason, o.NoViewReason)
 		case o.Bypassing != "":
@@ -137,11 +145,12 @@ func (a *Assessment) order(reporters []*Member) (state, reason string) {
 
 func (a *Assessment) audit(reporters []*Member) (state, reason string) {
 	disabled := a.membersWhere(func(m *Member) bool { return m.State != nil && m.State.Audit == nil })
+	setting := a.setting("--dv-audit=off", "Audit is false")
 	if len(disabled) == len(reporters) {
-		return "off", "--dv-audit=off"
+		return "off", setting
 	}
 	if len(disabled) > 0 {
-		return "partial", "--dv-audit=off on " + list(disabled)
+		return "partial", setting + " on " + list(disabled)
 	}
 	if stock := a.membersWhere((*Member).IsStock); len(stock) > 0 {
 		return "partial", stockReason(stock)

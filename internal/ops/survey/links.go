@@ -42,6 +42,8 @@ func (m *Member) hears(other *Member) hearing {
 	switch {
 	case hasAccount && account.Cause == status.Unreachable:
 		return unheard
+	case hasAccount && m.State.Health.Node && m.hasLostConnection(other):
+		return unheard // The account takes a moment to show an exit, and no test write reveals it.
 	case hasAccount:
 		return heard
 	case m.Metrics == nil:
@@ -52,6 +54,13 @@ func (m *Member) hears(other *Member) hearing {
 		return heard
 	}
 	return unsaid
+}
+
+// hasLostConnection reports whether m has no connection with a member that publishes its health.
+func (m *Member) hasLostConnection(other *Member) bool {
+	account, _ := accountOf(m.State, other.Member)
+	p := m.Peer(other)
+	return p != nil && p.ActiveSince == nil && !account.Unmeasured
 }
 
 // timesOutStreams reports whether rafthttp's read timeout of five seconds takes effect in a release of etcd.
@@ -203,7 +212,7 @@ func (a *Assessment) linkProblem(x, y *Member) *Problem {
 				"If it does not, ask the same about %s, and run etcd-dv with that mode there.", x.Label(), y.Label())
 			return p
 		}
-		if x.Member == a.Leader || y.Member == a.Leader {
+		if !a.nodes && (x.Member == a.Leader || y.Member == a.Leader) {
 			p.Advice += " Meanwhile, 'etcdctl move-leader' to a member that reaches both lets both work."
 		}
 

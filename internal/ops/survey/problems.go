@@ -90,8 +90,19 @@ func (a *Assessment) reportLink(p *Problem, x, y *Member) {
 	}
 }
 
+const jointTitle = "the voters are being changed, and the majority of the old ones is not checked"
+
 func (a *Assessment) findProblems() {
 	a.report(a.checkCommits())
+	if a.joint {
+		a.report(&Problem{
+			Kind:        KindCluster,
+			Severity:    Warning,
+			Title:       jointTitle,
+			Advice:      "If this lasts, propose the change that leaves the joint configuration.",
+			unconfirmed: true,
+		})
+	}
 	for _, kind := range a.Alarms {
 		a.report(a.alarmProblem(kind))
 	}
@@ -108,7 +119,7 @@ func (a *Assessment) findProblems() {
 		hasFinding := m.Cause == status.DamagedData && (shared != nil || a.isUnfit(m.Member))
 		blamesLink := slices.ContainsFunc(inContact, func(p *Member) bool { return a.blamesLink(m, p) })
 		if !hasFinding && !blamesLink {
-			a.report(memberProblem(m))
+			a.report(a.memberProblem(m))
 		}
 	}
 
@@ -262,7 +273,7 @@ func (a *Assessment) alarmProblem(kind string) *Problem {
 	return p
 }
 
-func memberProblem(m *Member) *Problem {
+func (a *Assessment) memberProblem(m *Member) *Problem {
 	p := &Problem{Kind: KindMember, Member: m.Member}
 	switch {
 	case m.Cause != "":
@@ -270,12 +281,15 @@ func memberProblem(m *Member) *Problem {
 		p.Title = fmt.Sprintf("%s: %s", m.Label(), m.Cause)
 		p.Detail = m.Reason
 		p.Advice = m.Advice()
+		if a.nodes && (m.Cause == status.DiskHung || m.Cause == status.ApplyStalled) {
+			p.Advice = "Check the member's disk, and what keeps its program from receiving a Ready or calling Advance."
+		}
 		if p.Advice != "" {
 			p.Runbook = m.Cause.Runbook()
 		}
 		p.unconfirmed = m.Cause == Unconfirmed
 		p.scope.cause = m.Cause
-	case m.Err != nil:
+	case m.Err != nil && !a.nodes:
 		p.Severity = Notice
 		p.Title = m.Label() + " answers only its peers"
 		p.Detail = m.Err.Error()

@@ -89,7 +89,7 @@ func toleratedFailures(h *status.Health) (n int, known bool) {
 	}
 
 	n, _ = t.Tolerates()
-	return n, h.Links != nil
+	return n, h.Links != nil && !h.Joint
 }
 
 // losesHeavily reports whether the link between a and b is the worst of either, and loses too much to count.

@@ -1,0 +1,21 @@
+package raftdv
+
+import (
+	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// A healthProgram is the view of a Node whose health the transport judges. The Node only reports the result.
+type healthProgram Node
+
+// Measure implements transport.HealthProgram. A Node does not see when the program applies an entry, so one counts
+// as applied once its Ready is advanced. The commit index is the same, because a leader would otherwise hand over
+// whenever its program takes long for a Ready.
+func (p *healthProgram) Measure(local *health.Local) {
+	local.Applied = p.cluster.members().Applied
+	local.Committed = local.Applied
+}
+
+func (*healthProgram) Judged(transport.Judgment) {}
+
+func (*healthProgram) Alarms() []string { return nil }
