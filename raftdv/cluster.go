@@ -61,6 +61,10 @@ func openCluster(self uint64, cfg *Config, pos position) (*cluster, error) {
 	// The member may have applied changes with plain raft, so the records say nothing about this configuration.
 	if cfg.Fallback && pos.applied > 0 {
 		dir.record(pos.applied, 0, pos.conf)
+	}
+
+	// A member that starts from a snapshot may never apply a change, but must claim the directory for its cluster.
+	if pos.applied > 0 {
 		if err := dir.save(); err != nil {
 			dir.close()
 			return nil, err

@@ -21,6 +21,12 @@
 // Each member stores its data in the directory given by --dir, by default runs/kv-ID. A member is
 // restarted with the command that first started it.
 //
+// Prometheus can scrape /debug/metrics, and "raftdv status" takes the addresses in --listen as its endpoints.
+//
+// If a majority is lost for good, stop all members, and run a survivor's command once with --recover. That member
+// becomes the only voter of a new cluster. Start it with the --cluster-id that it prints, and add the others again,
+// each with that flag, --join and an empty directory.
+//
 // Package [github.com/raftdv/dv/fabric/mesh/examples/netflags] describes the flags for shared memory, RDMA
 // and TLS. This shows which fabric reaches each peer:
 //
@@ -29,6 +35,6 @@
 // The store is small, so its snapshots travel in memory, in raftpb.Snapshot.Data. The example in
 // raftdv/multiraft/examples/shards streams its snapshots, and a storage does that for a Node in the same way.
 //
-// The file member.go has the Ready loop and the requests, log.go the storage, and main.go the HTTP
-// API.
+// The file member.go has the Ready loop and the requests, log.go the storage, recover.go the recovery,
+// and main.go the HTTP API.
 package main

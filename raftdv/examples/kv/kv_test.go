@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"io"
 	stdlog "log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -58,11 +60,16 @@ func (c *cluster) newOptions(id uint64, peers map[fabric.MemberID]string) option
 	}
 }
 
+func (c *cluster) listen(id uint64) net.Listener {
+	c.t.Helper()
+	l, err := c.network.Listen(address(id))
+	must(c.t, err)
+	return l
+}
+
 func (c *cluster) start(o options) *member {
 	c.t.Helper()
-	l, err := c.network.Listen(address(o.id))
-	must(c.t, err)
-	o.network.Listener = l
+	o.network.Listener = c.listen(o.id)
 
 	m, err := startMember(o)
 	must(c.t, err)
@@ -173,6 +180,73 @@ func TestMembersAreAddedAndRemovedThroughHTTP(t *testing.T) {
 	})
 }
 
+func TestSurvivorRecoversWithEveryAcknowledgedWrite(t *testing.T) {
+	for _, role := range []string{"leader", "follower"} {
+		t.Run(role, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testRecovery(t, role == "leader") })
+		})
+	}
+}
+
+func testRecovery(t *testing.T, leads bool) {
+	c := &cluster{t: t}
+	members := c.bootstrap(3)
+	fill(t, members[0])
+	i := slices.IndexFunc(members, func(m *member) bool { return (m.node.Status().Lead == m.id) == leads })
+	survivor, lost := members[i], slices.Concat(members[:i], members[i+1:])
+
+	// The commit index of the last write does not reach the disk, and the write follows the last snapshot.
+	for written := false; !written || survivor.snapshotted == survivor.applied; written = true {
+		expect(t, survivor, "PUT", "/colour", "blue", http.StatusNoContent, "")
+		synctest.Wait()
+	}
+	for _, m := range members {
+		m.stop()
+	}
+
+	o := survivor.options
+	o.network.Listener = c.listen(o.id)
+	clusterID, err := recoverMember(o)
+	must(t, err)
+	o.network.Listener = c.listen(o.id)
+	if m, err := startMember(o); err == nil {
+		m.stop()
+		t.Fatal("the survivor starts with the old cluster's ID")
+	}
+
+	o.network.ClusterID = clusterID
+	survivor = c.start(o)
+	checkFilled(t, survivor)
+	expect(t, survivor, "GET", "/colour", "", http.StatusOK, "blue")
+
+	// An old majority that returns must not overwrite the new cluster.
+	for i, m := range lost {
+		lost[i] = c.start(m.options)
+	}
+	expect(t, lost[0], "PUT", "/colour", "red", http.StatusNoContent, "")
+	time.Sleep(timeout)
+	expect(t, survivor, "GET", "/colour", "", http.StatusOK, "blue")
+
+	for _, m := range lost {
+		m.stop()
+		o := m.options
+		o.dir = t.TempDir()
+		o.join = true
+		o.network.ClusterID = clusterID
+		expect(t, survivor, "PUT", fmt.Sprint("/members/", o.id), "http://"+address(o.id), http.StatusNoContent, "")
+		lost[0] = c.start(o)
+		checkFilled(t, lost[0])
+	}
+	survivor.stop()
+	expect(t, lost[0], "GET", "/colour", "", http.StatusOK, "blue")
+}
+
+func TestRecoveryRefusesADirectoryWithoutALog(t *testing.T) {
+	if _, err := recoverMember(options{id: 1, dir: t.TempDir()}); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("got the error %v, want one about the missing log", err)
+	}
+}
+
 func TestInvalidRequestsAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t}
@@ -183,6 +257,7 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 		expect(t, m, "DELETE", "/members/1", "", http.StatusServiceUnavailable, "last member")
 		expect(t, m, "PUT", "/a", "1", http.StatusNoContent, "")
 		expect(t, m, "GET", status.DebugPath, "", http.StatusOK, "incarnation")
+		expect(t, m, "GET", "/debug/metrics", "", http.StatusOK, `raftdv_health_cause{cause="unreachable"`)
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -41,6 +42,8 @@ func run() error {
 	flag.StringVar(&o.dir, "dir", "", "data directory (default runs/kv-ID)")
 	flag.Uint64Var(&o.snapshotEvery, "snapshot-every", 10000, "number of log entries between snapshots")
 	cluster := flag.String("cluster", "http://127.0.0.1:12379", "comma-separated peer URLs of the members 1, 2, and so on")
+	clusterID := flag.Uint64("cluster-id", 0x1000, "ID of the cluster")
+	recovers := flag.Bool("recover", false, "make this member the only voter of a new cluster, and exit")
 	listen := flag.String("listen", "127.0.0.1:12380", "address to listen on for client requests")
 	networkFlags := netflags.Register(flag.CommandLine)
 	flag.Parse()
@@ -54,8 +57,16 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	network.ClusterID = 0x1000
+	network.ClusterID = *clusterID
 	o.network = network
+
+	if *recovers {
+		id, err := recoverMember(o)
+		if err == nil {
+			fmt.Printf("start the members of the new cluster with --cluster-id=%d\n", id)
+		}
+		return err
+	}
 
 	m, err := startMember(o)
 	if err != nil {
@@ -82,11 +93,12 @@ func run() error {
 	return m.err
 }
 
-// handler serves GET and PUT for /KEY, PUT and DELETE for /members/ID, and the transport's state at
-// status.DebugPath.
+// handler serves GET and PUT for /KEY, PUT and DELETE for /members/ID, and the Node's state and metrics
+// under /debug.
 func (m *member) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET "+status.DebugPath, status.DebugHandler(m.node.State))
+	mux.Handle("GET /debug/metrics", promhttp.HandlerFor(m.metrics, promhttp.HandlerOpts{}))
 	mux.Handle("GET /{key}", serve(func(ctx context.Context, r *http.Request, _ string) (int, string, error) {
 		value, ok, err := m.get(ctx, r.PathValue("key"))
 		if !ok {

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3"
@@ -35,9 +36,10 @@ type options struct {
 // A member is one replica of the store.
 type member struct {
 	options
-	node *raftdv.Node
-	done chan struct{} // closed when run has returned
-	err  error         // the result of run
+	node    *raftdv.Node
+	metrics *prometheus.Registry
+	done    chan struct{} // closed when run has returned
+	err     error         // the result of run
 
 	// The goroutine that executes run owns the fields below.
 	log         *log
@@ -59,28 +61,51 @@ type write struct {
 
 var errLastVoter = errors.New("the last member cannot be removed")
 
-func startMember(o options) (*member, error) {
+func (o options) logFile() string { return filepath.Join(o.dir, "log.db") }
+func (o options) nodeDir() string { return filepath.Join(o.dir, "raftdv") }
+
+// openMember opens the log, and restores the store from its snapshot. The caller must close the log.
+func openMember(o options) (*member, error) {
 	if err := os.MkdirAll(o.dir, 0o700); err != nil {
 		return nil, err
 	}
-	l, err := openLog(filepath.Join(o.dir, "log.db"))
+	l, err := openLog(o.logFile())
 	if err != nil {
 		return nil, err
 	}
-	m := &member{options: o, log: l, done: make(chan struct{}), store: map[string]string{}, waiting: map[uint64]chan error{}}
-	snapshot, _ := l.Snapshot() // A MemoryStorage does not fail.
-	if err = m.restore(snapshot); err == nil {
-		m.node, err = m.startNode()
+
+	m := &member{
+		options: o,
+		log:     l,
+		metrics: prometheus.NewRegistry(),
+		done:    make(chan struct{}),
+		store:   map[string]string{},
+		waiting: map[uint64]chan error{},
 	}
-	if err != nil {
+	snapshot, _ := l.Snapshot() // A MemoryStorage does not fail.
+	if err := m.restore(snapshot); err != nil {
 		l.db.Close()
 		return nil, err
 	}
+	return m, nil
+}
+
+func startMember(o options) (*member, error) {
+	m, err := openMember(o)
+	if err != nil {
+		return nil, err
+	}
+	m.node, err = m.startNode()
+	if err != nil {
+		m.log.db.Close()
+		return nil, err
+	}
+
 	go func() {
 		defer close(m.done)
 		m.err = m.run()
 		m.node.Stop()
-		l.db.Close()
+		m.log.db.Close()
 	}()
 	return m, nil
 }
@@ -92,7 +117,8 @@ func (m *member) startNode() (*raftdv.Node, error) {
 	}
 	cfg := raftdv.Config{
 		Network:     m.network,
-		Dir:         filepath.Join(m.dir, "raftdv"),
+		Dir:         m.nodeDir(),
+		Registerer:  m.metrics,
 		QuorumReads: true,
 		EarlyCommit: true,
 	}
