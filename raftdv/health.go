@@ -9,8 +9,8 @@ import (
 type healthProgram Node
 
 // Measure implements transport.HealthProgram. A Node does not see when the program applies an entry, so one counts
-// as applied once its Ready is advanced. The commit index is the same, because a leader would otherwise hand over
-// whenever its program takes long for a Ready.
+// as applied once its Ready is advanced. The commit index is the same, so that a program that takes long for a
+// Ready does not make a new leader hand over. The peers' indexes still show a member that is behind.
 func (p *healthProgram) Measure(local *health.Local) {
 	local.Applied = p.cluster.members().Applied
 	local.Committed = local.Applied

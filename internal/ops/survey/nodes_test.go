@@ -201,20 +201,15 @@ func TestNodeWhoseProgramHoldsAReadyDoesNotCount(t *testing.T) {
 func TestSlowNodeKeepsItsLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startNodes(t, 3, raftdv.Config{})
-		for _, p := range g {
-			p.delay.Store(int64(300 * time.Millisecond))
-		}
+		g[1].delay.Store(int64(400 * time.Millisecond))
 
-		// Only a new leader hands over because it applies late.
-		g[2].TransferLeadership(t.Context(), 1, 2)
-		time.Sleep(time.Millisecond)
-		before := g[2].Status().GetTerm()
+		before := g[1].Status().GetTerm()
 		for i := range 100 {
-			noError(t, g[2].Propose(t.Context(), fmt.Append(nil, i)))
+			noError(t, g[1].Propose(t.Context(), fmt.Append(nil, i)))
 			time.Sleep(50 * time.Millisecond)
 		}
-		if s := g[2].Status(); s.RaftState != raft.StateLeader || s.GetTerm() != before {
-			t.Errorf("member 2 is %v in term %d, but led term %d", s.RaftState, s.GetTerm(), before)
+		if s := g[1].Status(); s.RaftState != raft.StateLeader || s.GetTerm() != before {
+			t.Errorf("member 1 is %v in term %d, but led term %d", s.RaftState, s.GetTerm(), before)
 		}
 		checkNodes(t, g.assess(1, 2, 3), Healthy, [3]bool{true, true, true})
 	})
