@@ -79,7 +79,7 @@ func (d *lanesDrawing) lane(i int) (x, width int) {
 }
 
 func (d *lanesDrawing) shade(state, x, y, width, height int) {
-	fmt.Fprintf(&d.body, `<rect class="f%d" opacity=".3" shape-rendering="crispEdges" `, d.States[state].Colour%colours)
+	fmt.Fprintf(&d.body, `<rect class="f%d" opacity=".3" shape-rendering="crispEdges" `, d.States[state].Colour%Colours)
 	fmt.Fprintf(&d.body, `x="%d" y="%d" width="%d" height="%d"/>`, x, y, width, height)
 }
 

@@ -137,19 +137,31 @@ func (g *Grid) drawPanel(b *strings.Builder, p *Panel) {
 	}
 }
 
-// scale returns a vertical axis that covers the points of all panels with the given axis.
+// scale returns a vertical axis that covers the points of all panels with the given axis. If any reaches infinity,
+// that has its own tick at the top.
 func (g *Grid) scale(y Axis) *axis {
-	low := math.Inf(1)
-	high := math.Inf(-1)
+	var all Values
 	for _, p := range g.Panels {
 		for _, point := range slices.Concat(p.Points...) {
-			if p.Y == y && finite(point.Median) {
-				low = min(low, point.Lo)
-				high = max(high, point.Hi)
+			if p.Y == y {
+				all = append(all, point.Lo, point.Median, point.Hi)
 			}
 		}
 	}
-	return newAxis(low, high, y, panelHeight, 0)
+
+	low := math.Inf(1)
+	high := math.Inf(-1)
+	for _, x := range all.Finite() {
+		low = min(low, x)
+		high = max(high, x)
+	}
+
+	a := newAxis(low, high, y, panelHeight, 0)
+	if slices.Contains(all, math.Inf(1)) {
+		a.to += infinityGap
+		a.ticks = append(a.ticks, math.Inf(1))
+	}
+	return a
 }
 
 func (g *Grid) tickSpacing() float64 {
@@ -165,7 +177,7 @@ func (g *Grid) tickHeight() int {
 		widest = max(widest, textWidth(t))
 	}
 
-	if float64(widest) < 0.9*g.tickSpacing() {
+	if float64(widest) < 0.7*g.tickSpacing() {
 		return lineHeight
 	}
 	return lineHeight + widest*4/5
@@ -176,8 +188,11 @@ func (g *Grid) drawTicks(b *strings.Builder) {
 	if g.tickHeight() > lineHeight {
 		format = `<text class="faint" transform="translate(%.1f %d) rotate(-55)" text-anchor="end">%s</text>`
 	}
-	for i, t := range g.Ticks {
-		fmt.Fprintf(b, format, g.tickAt(i), panelHeight+lineHeight, html.EscapeString(t))
+
+	// Even slanted labels need a line's height, so a crowded axis omits some.
+	stride := int(math.Ceil(lineHeight / g.tickSpacing()))
+	for i := 0; i < len(g.Ticks); i += stride {
+		fmt.Fprintf(b, format, g.tickAt(i), panelHeight+lineHeight, html.EscapeString(g.Ticks[i]))
 	}
 
 	fmt.Fprintf(b, `<text x="%d" y="%d" text-anchor="middle">%s</text>`,
@@ -186,33 +201,36 @@ func (g *Grid) drawTicks(b *strings.Builder) {
 
 func (g *Grid) drawSeries(b *strings.Builder, series int, points []Interval, y *axis) {
 	l := g.Legend[series]
-	offset := (float64(series) - float64(len(g.Legend)-1)/2) * seriesOffset
-	style := fmt.Sprintf(`class="line s%d"`, l.Colour%colours)
+	offset := (float64(series) - float64(len(g.Legend)-1)/2) * min(seriesOffset, g.tickSpacing()/float64(len(g.Legend)+1))
+	style := fmt.Sprintf(`class="line s%d"`, l.Colour%Colours)
 	pattern := ""
 	if l.Hollow {
 		pattern = dash(2)
 	}
 
 	for i, p := range points {
-		if !finite(p.Median) {
+		if math.IsNaN(p.Median) {
 			continue
 		}
 
 		x := g.tickAt(i) + offset
 		hasPrevious := i > 0 && finite(points[i-1].Median)
-		if g.Connected && hasPrevious {
+		if g.Connected && hasPrevious && finite(p.Median) {
 			fmt.Fprintf(b, `<path %s%s d="M%.1f %.1fL%.1f %.1f"/>`,
 				style, pattern, x-g.tickSpacing(), y.at(points[i-1].Median), x, y.at(p.Median))
 		}
 		fmt.Fprintf(b, `<path %s d="M%.1f %.1fV%.1f"/>`, style, x, y.at(p.Lo), y.at(p.Hi))
+		if math.IsInf(p.Hi, 1) {
+			fmt.Fprintf(b, `<path %s d="M%.1f %.1fv-16m-4 6l4-6l4 6"/>`, style, x, y.at(p.Hi)+20) // an arrow
+		}
 		l.drawPoint(b, x, y.at(p.Median), fmt.Sprintf("%s at %s: %s", l.Name, g.Ticks[i], Format(p.Median)))
 	}
 }
 
 func (l Legend) drawPoint(b *strings.Builder, x, y float64, tooltip string) {
-	shape := fmt.Sprintf(`class="f%d" r="3.5"`, l.Colour%colours)
+	shape := fmt.Sprintf(`class="f%d" r="3.5"`, l.Colour%Colours)
 	if l.Hollow {
-		shape = fmt.Sprintf(`class="line s%d" r="5"`, l.Colour%colours)
+		shape = fmt.Sprintf(`class="line s%d" r="5"`, l.Colour%Colours)
 	}
 	fmt.Fprintf(b, `<circle %s cx="%.1f" cy="%.1f"><title>%s</title></circle>`, shape, x, y, html.EscapeString(tooltip))
 }

@@ -32,19 +32,22 @@ svg{background:#14171a}text{fill:#e6e6e6}.faint{fill:#a0a0a0}.axis{stroke:#8a8a8
 @media print{svg{background:#fff}text{fill:#000}.grid{stroke:#ddd}}`
 
 const (
-	plotWidth  = 760
-	plotHeight = 380
-	plotLeft   = 64
-	plotRight  = 190 // right margin, which holds the legend
-	plotTop    = 44
-	plotBottom = 52
-	plotLetter = 7.4 // width of a wide character
-	barHeight  = 16
-	barGap     = 12  // vertical space between groups
-	barSpace   = 440 // width of the bar area
-	barValue   = 215 // width reserved for the value next to a bar
-	colours    = 7   // number of colors in plotStyle
+	plotWidth   = 760
+	plotHeight  = 380
+	plotLeft    = 64
+	plotRight   = 190 // right margin, which holds the legend
+	plotTop     = 44
+	plotBottom  = 52
+	plotLetter  = 7.4 // width of a wide character
+	barHeight   = 16
+	barGap      = 12  // vertical space between groups
+	barSpace    = 440 // width of the bar area
+	barValue    = 215 // width reserved for the value next to a bar
+	infinityGap = 40  // between the last finite tick of an axis and that of infinity
 )
+
+// Colours is the number of colors in the palette.
+const Colours = 7
 
 // A Curve is a distribution in a plot.
 type Curve struct {
@@ -65,11 +68,14 @@ type Axis struct {
 	MarkText string
 }
 
-// Distributions returns an SVG plot of the cumulative distribution function of each curve.
+// Distributions returns an SVG plot of the cumulative distribution function of each curve. A curve with
+// infinite values ends below 1.
 func Distributions(title string, x Axis, curves []Curve) []byte {
 	low, high := math.Inf(1), math.Inf(-1)
 	for _, c := range curves {
-		low, high = min(low, slices.Min(c.Values)), max(high, slices.Max(c.Values))
+		for _, v := range c.Values.Finite() {
+			low, high = min(low, v), max(high, v)
+		}
 	}
 	a := newAxis(low, high, x, plotLeft, plotWidth-plotRight)
 	y := func(share float64) float64 { return plotHeight - plotBottom - share*(plotHeight-plotBottom-plotTop) }
@@ -83,18 +89,18 @@ func Distributions(title string, x Axis, curves []Curve) []byte {
 	fmt.Fprintf(&b, `<text class="faint" transform="translate(16 %d) rotate(-90)" text-anchor="middle">share of trials</text>`,
 		(plotHeight-plotBottom+plotTop)/2)
 	for i, c := range curves {
-		sorted := slices.Sorted(slices.Values(c.Values))
-		fmt.Fprintf(&b, `<path class="line s%d"%s d="M%.1f %.1f`, c.Colour%colours, dash(i), a.at(sorted[0]), y(0))
+		sorted := slices.Sorted(slices.Values(c.Values.Finite()))
+		fmt.Fprintf(&b, `<path class="line s%d"%s d="M%.1f %.1f`, c.Colour%Colours, dash(i), a.at(slices.Min(c.Values)), y(0))
 		for k, last := range sorted {
 			// Values that map to the same position are drawn as one step.
 			if k+1 == len(sorted) || math.Round(10*a.at(last)) != math.Round(10*a.at(sorted[k+1])) {
-				fmt.Fprintf(&b, `H%.1fV%.1f`, a.at(last), y(float64(k+1)/float64(len(sorted))))
+				fmt.Fprintf(&b, `H%.1fV%.1f`, a.at(last), y(float64(k+1)/float64(len(c.Values))))
 			}
 		}
 		fmt.Fprintf(&b, `H%d"/>`, plotWidth-plotRight)
 		ly := plotTop + 10 + 20*i
 		fmt.Fprintf(&b, `<path class="line s%d"%s d="M%d %dh22"/><text x="%d" y="%d">%s</text>`,
-			c.Colour%colours, dash(i), plotWidth-plotRight+14, ly, plotWidth-plotRight+42, ly+4,
+			c.Colour%Colours, dash(i), plotWidth-plotRight+14, ly, plotWidth-plotRight+42, ly+4,
 			html.EscapeString(c.Name))
 	}
 	b.WriteString("</svg>\n")
@@ -153,7 +159,7 @@ func Bars(title, note string, x Axis, groups []BarGroup) []byte {
 			from, to := a.at(a.low), a.at(r.Median)
 			fmt.Fprintf(&b, `<text class="faint" x="%d" y="%d" text-anchor="end">%s</text>`, left-8, y+12, html.EscapeString(r.Name))
 			fmt.Fprintf(&b, `<rect class="f%d" x="%.1f" y="%d" width="%.1f" height="%d" rx="2"/>`,
-				r.Colour%colours, from, y+2, max(to-from, 1), barHeight-5)
+				r.Colour%Colours, from, y+2, max(to-from, 1), barHeight-5)
 			fmt.Fprintf(&b, `<path class="whisker" d="M%.1f %.1fH%.1f"/>`, a.at(r.Lo), float64(y)+7.5, a.at(r.Hi))
 			fmt.Fprintf(&b, `<text class="faint" x="%.1f" y="%d">%s</text>`, a.at(r.Hi)+6, y+12, r.Interval)
 			y += barHeight
@@ -164,20 +170,21 @@ func Bars(title, note string, x Axis, groups []BarGroup) []byte {
 	return []byte(b.String())
 }
 
+// open begins an image. If the title needs several lines, it extends the image upward.
 func open(b *strings.Builder, title, note string, width, height int) {
 	if note != "" {
 		height += barHeight
 	}
-	fmt.Fprintf(
-		b,
-		`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" role="img" aria-label="%s"><style>%s</style><text x="%d" y="24" font-size="15" font-weight="600">%s</text>`,
-		width,
-		height,
-		html.EscapeString(title),
-		plotStyle,
-		8,
-		html.EscapeString(title),
-	)
+
+	lines := wrap(title, width*2/3) // The letters of a title are large and bold.
+	top := -max(len(lines)-1, 0) * lineHeight
+	fmt.Fprintf(b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 %d %d %d" role="img" aria-label="%s">`,
+		top, width, height-top, html.EscapeString(title))
+	fmt.Fprintf(b, `<style>%s</style>`, plotStyle)
+	for i, line := range lines {
+		fmt.Fprintf(b, `<text x="8" y="%d" font-size="15" font-weight="600">%s</text>`,
+			top+24+i*lineHeight, html.EscapeString(line))
+	}
 	if note != "" {
 		fmt.Fprintf(b, `<text class="faint" x="8" y="%d">%s</text>`, height-8, html.EscapeString(note))
 	}
@@ -188,6 +195,7 @@ type axis struct {
 	Axis
 	low, high float64
 	from, to  float64
+	infinity  float64 // the coordinate of +Inf
 	ticks     []float64
 }
 
@@ -202,7 +210,7 @@ func newAxis(low, high float64, x Axis, from, to int) *axis {
 		// leave space for values that fall on the reference line
 		low, high = min(low, x.Mark), max(high, x.Mark+least)
 	}
-	a := &axis{Axis: x, from: float64(from), to: float64(to)}
+	a := &axis{Axis: x, from: float64(from), to: float64(to), infinity: float64(to)}
 	if math.IsInf(low, 0) || math.IsInf(high, 0) { // there are no values
 		low, high = 0, 1
 	}
@@ -237,6 +245,10 @@ func newAxis(low, high float64, x Axis, from, to int) *axis {
 }
 
 func (a *axis) at(x float64) float64 {
+	if math.IsInf(x, 1) {
+		return a.infinity
+	}
+
 	share := (x - a.low) / (a.high - a.low)
 	if a.Logarithmic {
 		share = math.Log(x/a.low) / math.Log(a.high/a.low)

@@ -83,7 +83,7 @@ func Course(title string, seconds float64, y Axis, series []Series, bands []Band
 		s.draw(&b, across, up)
 		ly := plotTop + 10 + 20*i
 		fmt.Fprintf(&b, `<circle class="f%d" cx="%d" cy="%d" r="4"/><text x="%d" y="%d">%s</text>`,
-			s.Colour%colours, right+20, ly, right+32, ly+4, html.EscapeString(s.Name))
+			s.Colour%Colours, right+20, ly, right+32, ly+4, html.EscapeString(s.Name))
 	}
 	b.WriteString("</svg>\n")
 	return []byte(b.String())
@@ -136,7 +136,7 @@ func (r bar) draw(b *strings.Builder) {
 }
 
 func (s *Series) draw(b *strings.Builder, across, up *axis) {
-	fmt.Fprintf(b, `<path class="line s%d" stroke-linecap="round" stroke-linejoin="round" d="`, s.Colour%colours)
+	fmt.Fprintf(b, `<path class="line s%d" stroke-linecap="round" stroke-linejoin="round" d="`, s.Colour%Colours)
 	drawn := map[[2]int]bool{}
 	for i, p := range s.Points {
 		x, y := across.at(p.Time), up.at(p.Value)

@@ -6,12 +6,13 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/perf/benchmath"
 )
 
-// Values is an unordered sample of one quantity.
+// Values is an unordered sample of one quantity. An infinite value stands for an event that never happened.
 type Values []float64
 
 // quantiles maps the names of order statistics to their quantiles.
@@ -21,7 +22,7 @@ var quantiles = map[string]float64{"min": 0, "p50": 0.5, "p90": 0.9, "p99": 0.99
 var Statistics = []string{"min", "mean", "p50", "p90", "p99", "p999", "max", "sum", "count"}
 
 // Stat computes the named statistic, which must be one of Statistics. For an empty sample, all
-// statistics except sum and count are NaN.
+// statistics except sum and count are NaN. The count omits infinite values.
 func (v Values) Stat(name string) float64 {
 	sum := 0.0
 	for _, x := range v {
@@ -29,13 +30,18 @@ func (v Values) Stat(name string) float64 {
 	}
 	switch name {
 	case "count":
-		return float64(len(v))
+		return float64(len(v.Finite()))
 	case "sum":
 		return sum
 	case "mean":
 		return sum / float64(len(v))
 	}
 	return quantile(slices.Sorted(slices.Values(v)), quantiles[name])
+}
+
+// Finite returns the finite values.
+func (v Values) Finite() Values {
+	return slices.DeleteFunc(slices.Clone(v), func(x float64) bool { return !finite(x) })
 }
 
 // quantile interpolates between the ranks of sorted values.
@@ -45,7 +51,10 @@ func quantile(sorted []float64, q float64) float64 {
 	}
 	at := q * float64(len(sorted)-1)
 	low := int(at)
-	high := min(low+1, len(sorted)-1)
+	high := int(math.Ceil(at))
+	if !finite(sorted[low]) || !finite(sorted[high]) {
+		return sorted[low] + sorted[high]
+	}
 	return sorted[low] + (at-float64(low))*(sorted[high]-sorted[low])
 }
 
@@ -97,7 +106,7 @@ func (i Interval) Contains(x float64) bool { return i.Lo <= x && x <= i.Hi }
 
 // String returns the median and the bounds, and also the confidence if it is below 95%.
 func (i Interval) String() string {
-	if !finite(i.Median) {
+	if math.IsNaN(i.Median) {
 		return ""
 	}
 
@@ -108,18 +117,21 @@ func (i Interval) String() string {
 	return fmt.Sprintf("%s (%s)", Format(i.Median), bounds)
 }
 
-// MarshalJSON encodes the interval, or null if the median or a bound is not finite.
+// MarshalJSON encodes the interval, or null if the median is not finite. An infinite bound is null too.
 func (i Interval) MarshalJSON() ([]byte, error) {
-	type plain Interval
-	if !finite(i.Median) || !finite(i.Lo) || !finite(i.Hi) {
+	if !finite(i.Median) {
 		return []byte("null"), nil
 	}
-	return json.Marshal(plain{
-		Median:     Round(i.Median),
-		Lo:         Round(i.Lo),
-		Hi:         Round(i.Hi),
-		Confidence: Round(i.Confidence),
-	})
+	return fmt.Appendf(nil, `{"median":%s,"lo":%s,"hi":%s,"confidence":%s}`,
+		jsonNumber(i.Median), jsonNumber(i.Lo), jsonNumber(i.Hi), jsonNumber(i.Confidence)), nil
+}
+
+func jsonNumber(x float64) []byte {
+	text, err := json.Marshal(Round(x))
+	if err != nil {
+		return []byte("null") // JSON has no infinities.
+	}
+	return text
 }
 
 func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }
@@ -134,6 +146,9 @@ func Round(x float64) float64 {
 func Format(x float64) string {
 	if math.IsNaN(x) {
 		return "none"
+	}
+	if math.IsInf(x, 0) {
+		return strings.NewReplacer("+", "", "Inf", "∞").Replace(fmt.Sprint(x))
 	}
 	if y := math.Abs(x); y != 0 && (y < 1e-4 || y >= 1e9) {
 		return strconv.FormatFloat(Round(x), 'g', -1, 64)
