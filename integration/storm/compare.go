@@ -7,7 +7,6 @@ import (
 	"io"
 	"math"
 	"path/filepath"
-	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -51,6 +50,10 @@ type Effect struct {
 	// A's.
 	More uint64 `json:"more"`
 	Less uint64 `json:"less"`
+	// NeverA and NeverB count the results of each run that never reached the metric's event. Their values are
+	// infinite, and equal to each other.
+	NeverA int `json:"never_a"`
+	NeverB int `json:"never_b"`
 }
 
 // ErrFilter is returned by Compare if its filter is invalid.
@@ -89,23 +92,23 @@ func Compare(dirA, dirB string, side Side, filter string) (*Comparison, error) {
 		}
 		return fmt.Sprint(seed, cell.Rate, cell.Size, cell.describeWithout(ignored))
 	}
-	first := map[string][]float64{}
-	err = a.each(side.results(dirA), where, func(r *Result) { first[key(a, r.Trial)] = slices.Clone(r.Values) })
+	first := map[string]*Result{}
+	err = a.each(side.results(dirA), where, func(r *Result) { first[key(a, r.Trial)] = r })
 	if err != nil {
 		return nil, err
 	}
 	pairs := make([]paired, len(metrics))
 	err = b.each(side.results(dirB), where, func(r *Result) {
 		k := key(b, r.Trial)
-		values, ok := first[k]
+		partner, ok := first[k]
 		if !ok {
 			c.OnlyB++
 			return
 		}
 		delete(first, k)
 		c.Pairs++
-		for m := range metrics {
-			pairs[m].add(values[m], r.Values[m])
+		for i, m := range metrics {
+			pairs[i].add(partner.value(side, m.name), r.value(side, m.name))
 		}
 	})
 	if err != nil {
@@ -122,6 +125,7 @@ func Compare(dirA, dirB string, side Side, filter string) (*Comparison, error) {
 			c.Effects = append(c.Effects, Effect{
 				metrics[m].name, metrics[m].unit, uint64(len(p.difference)), p.a.Median(), p.b.Median(),
 				p.difference.Median(), p.ratio.Median(), p.more, p.less,
+				len(p.a) - len(p.a.Finite()), len(p.b) - len(p.b.Finite()),
 			})
 		}
 	}
@@ -138,7 +142,13 @@ func (p *paired) add(a, b float64) {
 	if math.IsNaN(a) || math.IsNaN(b) {
 		return
 	}
-	p.a, p.b, p.difference = append(p.a, a), append(p.b, b), append(p.difference, b-a)
+	p.a = append(p.a, a)
+	p.b = append(p.b, b)
+
+	if math.IsInf(a, 0) && math.IsInf(b, 0) {
+		a, b = 1, 1 // Infinities have neither a difference nor a ratio.
+	}
+	p.difference = append(p.difference, b-a)
 	if a != 0 {
 		p.ratio = append(p.ratio, b/a)
 	}
@@ -150,16 +160,12 @@ func (p *paired) add(a, b float64) {
 	}
 }
 
-// only returns the value of the named parameter if the whole experiment uses just one value for it,
-// and "" otherwise.
+// only returns the value of a dimension that is not swept, or "" if it is.
 func (s *Spec) only(dimension string) string {
-	v := s.Cells[0].Value(dimension)
-	for i := range s.Cells {
-		if s.Cells[i].Value(dimension) != v {
-			return ""
-		}
+	if all := s.values(dimension, nil); len(all) == 1 {
+		return all[0]
 	}
-	return v
+	return ""
 }
 
 // Write prints c as a human-readable table.
@@ -171,12 +177,12 @@ func (c *Comparison) Write(w io.Writer) error {
 			strings.Join(c.Pooled, ", "))
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(t, "metric\tpairs\tA, median\tB, median\tB-A, median\tB/A, median\tB more\tB less\t\n")
+	fmt.Fprint(t, "metric\tpairs\tA, median\tB, median\tB-A, median\tB/A, median\tB more\tB less\tA ∞\tB ∞\t\n")
 	for _, e := range c.Effects {
-		fmt.Fprintf(t, "%s (%s)\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t\n",
+		fmt.Fprintf(t, "%s (%s)\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t\n",
 			e.Metric, e.Unit, e.Pairs, measure.Format(e.A.Median), measure.Format(e.B.Median), e.Difference, e.Ratio,
-			e.More, e.Less)
+			e.More, e.Less, e.NeverA, e.NeverB)
 	}
-	fmt.Fprintln(t, measure.IntervalNote)
+	fmt.Fprintln(t, neverNote+"\n"+measure.IntervalNote)
 	return t.Flush()
 }

@@ -29,7 +29,7 @@ type example []Result
 
 func (e example) total(metric string) (sum float64) {
 	for _, r := range e {
-		sum += r.Values[metricIndex(metric)]
+		sum += r.stored(metric)
 	}
 	return sum
 }
@@ -61,7 +61,7 @@ func (sum *Summary) examples() (byCell [][]example) {
 
 	for _, r := range slices.Concat(sum.results[Simulated]...) {
 		c, seed := sum.Spec.trial(r.Trial)
-		if c.int("members") > maxLanes || math.IsNaN(r.Values[metricIndex("rounds")]) {
+		if c.int("members") > maxLanes || math.IsNaN(r.stored("rounds")) {
 			continue
 		}
 
@@ -100,8 +100,7 @@ func (sum *Summary) chooseExample() example {
 }
 
 // drawExample renders the chosen trials as SVG, with a lane for each member.
-func (sum *Summary) drawExample() ([]byte, error) {
-	trials := sum.chooseExample()
+func (sum *Summary) drawExample(trials example) ([]byte, error) {
 	if trials == nil {
 		return nil, fmt.Errorf("%w, because that needs a simulated one with at most %d members", errNoExample, maxLanes)
 	}
@@ -137,22 +136,25 @@ func (sum *Summary) caption(r *Result) string {
 	c, _ := sum.Spec.trial(r.Trial)
 	all := sum.values(Simulated, int(r.Trial/sum.Spec.Seeds), "rounds")
 
-	outage := fmt.Sprintf("%.0f ms", r.Values[metricIndex("unavailable")])
-	if r.Values[metricIndex("unrecovered")] > 0 {
-		outage = "more than " + outage
+	outage := fmt.Sprintf("%.0f ms", r.stored("unavailable"))
+	if math.IsInf(r.value(Simulated, "unavailable"), 0) {
+		outage += " so far, and no recovery"
 	}
 
-	spread := count(int(all.Stat("max")), "round")
+	spread := measure.Format(all.Stat("max"))
 	if least := all.Stat("min"); least < all.Stat("max") {
 		spread = fmt.Sprintf("%g to %s", least, spread)
 	}
 
-	rounds := count(int(r.Values[metricIndex("rounds")]), "round")
-	if n := int(r.Values[metricIndex("gave_up")]); n > 0 {
+	rounds := count(int(r.stored("rounds")), "round")
+	if math.IsInf(r.value(Simulated, "rounds"), 0) {
+		rounds += " so far"
+	}
+	if n := int(r.stored("gave_up")); n > 0 {
 		rounds += ", " + count(n, "election") + " given up"
 	}
-	return fmt.Sprintf("%s: %s, term +%.0f, longest outage %s (trial %d; over %s: %s)",
-		c.Value("transport"), rounds, r.Values[metricIndex("terms")], outage,
+	return fmt.Sprintf("%s: %s, term +%.0f, longest outage %s (trial %d; rounds over %s: %s)",
+		c.Value("transport"), rounds, r.stored("terms"), outage,
 		r.Trial, count(len(all), "seed"), spread)
 }
 

@@ -39,7 +39,7 @@ func runShipped(t *testing.T, name string, where map[string]string) (sum *Summar
 
 func TestReportDrawsTheStormInTheWordsOfTheLog(t *testing.T) {
 	sum, dir := runShipped(t, "election-storm", nil)
-	if err := sum.Report(dir, "raftdv-lab"); err != nil {
+	if err := sum.Report(); err != nil {
 		t.Fatal(err)
 	}
 
@@ -148,7 +148,8 @@ func TestExampleIsTheMedianSeedOfTheCellWithTheMostRounds(t *testing.T) {
 }
 
 func TestTrialThatCannotBeReproducedIsNotDrawn(t *testing.T) {
-	_, err := scriptedRun(t, "{transport: stock}", [][3]float64{{9, 9, 9}}).drawExample()
+	sum := scriptedRun(t, "{transport: stock}", [][3]float64{{9, 9, 9}})
+	_, err := sum.drawExample(sum.chooseExample())
 	if err == nil || !strings.Contains(err.Error(), "another result") {
 		t.Errorf("drawExample() = %v, want an error about another result", err)
 	}

@@ -167,8 +167,12 @@ func (c *Cell) Matches(where map[string]string) bool {
 	return true
 }
 
-// holds reports whether got and want satisfy e's operator.
+// holds reports whether got and want satisfy e's operator. Two infinite values satisfy none.
 func (e *Expectation) holds(got, want float64) bool {
+	if math.IsInf(got, 0) && math.IsInf(want, 0) {
+		return false
+	}
+
 	switch e.Op {
 	case "<=":
 		return got <= want
@@ -187,6 +191,10 @@ func (e *Expectation) holds(got, want float64) bool {
 
 // margin returns a number that is the smaller, the closer got comes to violating e or the more it does.
 func (e *Expectation) margin(got, want float64) float64 {
+	if math.IsInf(got, 0) && math.IsInf(want, 0) {
+		return math.Inf(-1)
+	}
+
 	switch e.Op {
 	case "<=", "<":
 		return want - got

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -25,7 +26,8 @@ type Figure struct {
 	Title string
 	// Metrics lists what is plotted, as METRIC.STATISTIC. A metric alone stands for its median.
 	Metrics []string
-	// By is the dimension whose values are the series. The default is the transport if that is swept.
+	// By is the dimension whose values are the series. The default is the transport if that is swept. Each value
+	// needs a color of its own, except in a distribution, whose curves also differ in their dashes.
 	By string
 	// Over is the dimension of the horizontal axis. The default is the one with the most values.
 	Over string
@@ -60,11 +62,20 @@ func (f *Figure) validate(s *Spec) error {
 	if f.By != "" && f.By == f.Over {
 		errs = append(errs, fmt.Errorf("cannot plot by %s over %s: use two dimensions that differ", f.By, f.Over))
 	}
+	if f.By != "" && !f.hasColours(s, f.By) {
+		errs = append(errs, fmt.Errorf("cannot plot by %s, which has more values than the %d colors: plot over it",
+			f.By, measure.Colours))
+	}
 	if f.Distribution && (len(f.Metrics) != 1 || f.Over != "") {
 		errs = append(errs, errors.New("a distribution has its metric on the horizontal axis: "+
 			"name one metric, and no dimension to plot over"))
 	}
 	return errors.Join(errs...)
+}
+
+// hasColours reports whether the series of a dimension could be told apart.
+func (f *Figure) hasColours(s *Spec, dimension string) bool {
+	return f.Distribution || len(s.values(dimension, f.Where)) == 1 || len(s.values(dimension, nil)) <= measure.Colours
 }
 
 // chooseAxes fills in the defaults of By and Over, and returns the remaining swept dimensions.
@@ -76,16 +87,14 @@ func (f *Figure) chooseAxes(s *Spec) (facets []string) {
 	}
 
 	slices.SortStableFunc(free, func(a, b string) int { return len(s.values(b, f.Where)) - len(s.values(a, f.Where)) })
-	take := func(axis *string) {
-		if *axis == "" && len(free) > 0 {
-			*axis = free[0]
-			free = free[1:]
-		}
+	if f.Over == "" && !f.Distribution && len(free) > 0 {
+		f.Over = free[0]
+		free = free[1:]
 	}
-	if !f.Distribution {
-		take(&f.Over)
+	if i := slices.IndexFunc(free, func(d string) bool { return f.hasColours(s, d) }); f.By == "" && i >= 0 {
+		f.By = free[i]
+		free = without(free, f.By)
 	}
-	take(&f.By)
 
 	f.By = cmp.Or(f.By, "transport")
 	f.Over = cmp.Or(f.Over, f.By)
@@ -167,6 +176,18 @@ func (d *drawing) title() string {
 	for _, name := range slices.Sorted(maps.Keys(d.Where)) {
 		words = append(words, name+"="+d.Where[name])
 	}
+
+	// A plot can be shown without its report, so it says itself that trials are missing.
+	for _, totals := range d.sum.Sides {
+		var trials, planned uint64
+		for _, cell := range d.sum.Spec.SelectedCells(Selection{Where: d.Where}) {
+			trials += uint64(len(d.sum.results[totals.Side][cell]))
+			planned += d.sum.Spec.Seeds
+		}
+		if trials > 0 && trials < planned {
+			words = append(words, fmt.Sprintf("%d of %d %v trials", trials, planned, totals.Side))
+		}
+	}
 	return strings.Join(words, ", ")
 }
 
@@ -182,8 +203,8 @@ func (d *drawing) legend(s series) measure.Legend {
 
 func (d *drawing) axis(metric, label string) measure.Axis {
 	a := measure.Axis{Label: label, Logarithmic: d.Logarithmic}
-	if m := &metrics[metricIndex(metric)]; m.isTime() {
-		a.Label += " (" + m.unit + ")"
+	if unit := metrics[metricIndex(metric)].unit; !strings.Contains(metric, unit) && !strings.HasSuffix(label, ".count") {
+		a.Label += " (" + unit + ")"
 	}
 	if metric == "rounds" {
 		a.Whole = true
@@ -201,6 +222,9 @@ func (d *drawing) distributions() []byte {
 		l := d.legend(s)
 		cell := d.cells[place{by: s.value, over: s.value}]
 		values := d.sum.values(s.side, cell, metric)
+		if never := len(values) - len(values.Finite()); never > 0 {
+			l.Name += fmt.Sprintf(", %d ∞", never)
+		}
 		curves = append(curves, measure.Curve{Name: l.Name, Colour: l.Colour, Values: values})
 	}
 
@@ -215,7 +239,7 @@ func (d *drawing) grid() []byte {
 			"Vertical bars are the 95% intervals of medians, or the range of fewer than six trials.",
 		XLabel: d.Over,
 	}
-	g.Ticks, g.Connected = sortIfNumeric(d.sum.Spec.values(d.Over, d.Where))
+	g.Ticks, g.Connected = sortByMagnitude(d.sum.Spec.values(d.Over, d.Where))
 	for _, s := range d.series {
 		g.Legend = append(g.Legend, d.legend(s))
 	}
@@ -233,7 +257,14 @@ func (d *drawing) grid() []byte {
 			g.Panels = append(g.Panels, d.panel(title, statistic, g.Ticks))
 		}
 	}
+	if slices.ContainsFunc(g.Panels, reachesInfinity) {
+		g.Note += " " + neverNote
+	}
 	return g.SVG()
+}
+
+func reachesInfinity(p measure.Panel) bool {
+	return slices.ContainsFunc(slices.Concat(p.Points...), func(i measure.Interval) bool { return math.IsInf(i.Hi, 0) })
 }
 
 func (d *drawing) panel(title, statistic string, ticks []string) measure.Panel {
@@ -264,17 +295,16 @@ func pointOf(values measure.Values, stat string) measure.Interval {
 	return measure.Interval{Median: x, Lo: x, Hi: x}
 }
 
-// sortIfNumeric sorts the values of a dimension if all are numbers or durations.
-func sortIfNumeric(values []string) (_ []string, numeric bool) {
-	magnitudes := map[string]float64{}
-	for _, v := range values {
-		x, ok := magnitude(v)
-		if !ok {
-			return values, false
+// sortByMagnitude sorts the numbers and durations among the values of a dimension, and puts them after the others,
+// such as auto. It reports whether there are no others.
+func sortByMagnitude(values []string) (_ []string, numeric bool) {
+	key := func(value string) float64 {
+		if x, ok := magnitude(value); ok {
+			return x
 		}
-		magnitudes[v] = x
+		return math.Inf(-1)
 	}
 
-	slices.SortFunc(values, func(a, b string) int { return cmp.Compare(magnitudes[a], magnitudes[b]) })
-	return values, true
+	slices.SortStableFunc(values, func(a, b string) int { return cmp.Compare(key(a), key(b)) })
+	return values, !math.IsInf(key(values[0]), -1)
 }

@@ -3,10 +3,12 @@ package storm
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // A metric is a quantity that is measured in each trial.
@@ -24,11 +26,11 @@ func (m *metric) isTime() bool { return m.unit == "ms" }
 var metrics = []metric{
 	{name: "unavailable", unit: "ms", about: "longest outage, or 0 if there was none"},
 	{name: "downtime", unit: "ms", about: "sum of all outages"},
-	{name: "unrecovered", unit: "trials", about: "1 if the trial ended during its longest outage, otherwise 0"},
+	{name: "unrecovered", unit: "trials", about: "1 if the trial ended in its longest outage or that of its last fault"},
 	{
 		name:  "time_to_leader",
 		unit:  "ms",
-		about: "time from the first fault to the next leader; absent if there was none",
+		about: "time from the first fault to the next leader; absent if the old one kept working",
 	},
 	{name: "elections", unit: "elections", about: "elections that produced a leader"},
 	{name: "terms", unit: "terms", about: "rise of the term during the trial"},
@@ -79,6 +81,40 @@ var metrics = []metric{
 		unit:  "trials",
 		about: "1 if the trial violated an invariant, lost a write or ended without a leader, otherwise 0",
 	},
+}
+
+// value returns the value that statistics use for a trial of the given side. It is infinite if the trial never
+// reached the event that the metric waits for, and NaN if the metric does not apply.
+func (r *Result) value(side Side, metric string) float64 {
+	if side == Real && metrics[metricIndex(metric)].simulatedOnly {
+		return math.NaN()
+	}
+
+	v := r.stored(metric)
+	leaderless := r.Failure == noLeader
+	endsInOutage := leaderless || r.stored("unrecovered") > 0
+	electsNobody := endsInOutage && math.IsNaN(r.stored("time_to_leader"))
+
+	var never bool
+	switch metric {
+	case "unavailable", "downtime":
+		never = endsInOutage
+	case "time_to_leader":
+		never = electsNobody
+	case "rounds", "delivered_campaigns", "campaigns":
+		never = leaderless || electsNobody
+	case "latency", "tail_latency":
+		never = v >= measure.Millis(timeline.FailedLatency)
+	case "messages_per_op", "bytes_per_op":
+		never = math.IsNaN(v) && r.stored("ops") == 0
+	default:
+		return v // The other metrics count what happened within the trial.
+	}
+
+	if never || r.aborted() {
+		return math.Inf(1)
+	}
+	return v
 }
 
 // Metrics returns the names of all metrics in column order.

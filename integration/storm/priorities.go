@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"go.yaml.in/yaml/v4"
 
 	"github.com/raftdv/dv/integration/rig/timeline"
@@ -64,7 +65,7 @@ func writeLauncher(dir, server string, priorities []int) (string, error) {
 		fmt.Fprintf(&script, "*' --name %s '*) set -- \"$@\" --dv-leader-priority=%d ;;\n",
 			timeline.MemberName(member), priority)
 	}
-	fmt.Fprintf(&script, "esac\nexec '%s' \"$@\"\n", strings.ReplaceAll(server, "'", `'\''`))
+	fmt.Fprintf(&script, "esac\nexec %s \"$@\"\n", shellescape.Quote(server))
 
 	path := filepath.Join(dir, "etcd-dv")
 	return path, os.WriteFile(path, []byte(script.String()), 0o755)

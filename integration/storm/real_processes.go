@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"time"
 
 	"github.com/raftdv/dv/integration/bench/clusterbench"
@@ -101,6 +102,10 @@ func (t *realRunner) Try(trial uint64) (Result, error) {
 	if err := errors.Join(err, cfg.Validate()); err != nil {
 		return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
+
+	// A second Ctrl-C must not end the process before it has removed the cluster and its files.
+	_, stop := signal.NotifyContext(t.ctx, os.Interrupt)
+	defer stop()
 
 	if c.Priorities != nil {
 		dir, err := os.MkdirTemp("", "raftdv-storm-")

@@ -7,8 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"html/template"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
 )
@@ -41,13 +44,23 @@ var plots = []struct {
 //go:embed report.html
 var pageSource string
 
-var page = template.Must(template.New("report").Parse(pageSource))
+var page = template.Must(template.New("report").Funcs(template.FuncMap{"breakable": breakable}).Parse(pageSource))
 
-// Report writes results.json, the plots, report.html and the replay commands to the run's directory.
-// tool is the binary name used in the replay commands. To draw a trial for each transport, Report simulates
-// those trials again.
-func (sum *Summary) Report(dir, tool string) error {
-	meta, err := ReadMeta(dir)
+// breakable lets the name of a statistic wrap before its dot.
+func breakable(name string) template.HTML {
+	return template.HTML(strings.ReplaceAll(template.HTMLEscapeString(name), ".", "<wbr>."))
+}
+
+// A picture is a figure of the page, with the commands that repeat the trials in it.
+type picture struct {
+	SVG      template.HTML
+	Commands []string
+}
+
+// Report writes results.json, the plots, report.html and the replay commands to the run's directory. To draw a trial
+// for each transport, it simulates those trials again.
+func (sum *Summary) Report() error {
+	meta, err := ReadMeta(sum.dir)
 	if err != nil {
 		return err
 	}
@@ -55,24 +68,29 @@ func (sum *Summary) Report(dir, tool string) error {
 	var errs []error
 	write := func(name string, content []byte, err error) {
 		if err == nil {
-			err = os.WriteFile(filepath.Join(dir, name), content, 0o644)
+			err = os.WriteFile(filepath.Join(sum.dir, name), content, 0o644)
 		}
 		errs = append(errs, err)
 	}
 
-	var figures []template.HTML
-	if svg, err := sum.drawExample(); errors.Is(err, errNoExample) {
-		figures = append(figures, template.HTML("("+template.HTMLEscapeString(err.Error())+")"))
+	var figures []picture
+	trials := sum.chooseExample()
+	if svg, err := sum.drawExample(trials); errors.Is(err, errNoExample) {
+		figures = append(figures, picture{SVG: template.HTML("(" + template.HTMLEscapeString(err.Error()) + ")")})
 	} else {
 		write(TrialFile, svg, err)
-		figures = append(figures, template.HTML(svg)) // drawExample has escaped all text.
+		lanes := picture{SVG: template.HTML(svg)} // drawExample has escaped all text.
+		for _, r := range trials {
+			lanes.Commands = append(lanes.Commands, sum.command(Simulated, r.Trial)+" --trace")
+		}
+		figures = append(figures, lanes)
 	}
 
 	for _, p := range plots {
 		svg, err := sum.Draw(Figure{Metrics: p.metrics})
 		if !errors.Is(err, ErrNothingToDraw) {
 			write(p.file, svg, err)
-			figures = append(figures, template.HTML(svg)) // Draw has escaped all text.
+			figures = append(figures, picture{SVG: template.HTML(svg)}) // Draw has escaped all text.
 		}
 	}
 
@@ -80,21 +98,39 @@ func (sum *Summary) Report(dir, tool string) error {
 	write(ReportFile, content, err)
 	content, err = sum.json(meta)
 	write(jsonFile, content, err)
-	write(replayFile, sum.replays(dir, tool), nil)
+	write(replayFile, sum.replays(), nil)
 	return errors.Join(errs...)
 }
 
-// replays lists the command that reproduces each simulated trial.
-func (sum *Summary) replays(dir, tool string) (commands []byte) {
-	for _, cell := range sum.results[Simulated] {
-		for _, r := range cell {
-			commands = fmt.Appendf(commands, "%s storm replay %q %d\n", tool, dir, r.Trial)
+// replays lists the command that repeats each trial.
+func (sum *Summary) replays() (commands []byte) {
+	for side := range sides {
+		for _, r := range slices.Concat(sum.results[side]...) {
+			commands = fmt.Appendln(commands, sum.command(side, r.Trial))
 		}
 	}
 	return commands
 }
 
-func (sum *Summary) page(meta Meta, figures []template.HTML) ([]byte, error) {
+// narrowTables returns a table for each group of columns, with the dimensions and the side in one column that wraps.
+func (sum *Summary) narrowTables() (tables [][][]string) {
+	labels := len(sum.swept) + 1
+	for _, columns := range sum.columns() {
+		rows := sum.table(columns)
+		for i, row := range rows {
+			rows[i] = slices.Replace(row, 0, labels, strings.Join(row[:labels], ", "))
+		}
+		tables = append(tables, rows)
+	}
+	return tables
+}
+
+func (sum *Summary) page(meta Meta, figures []picture) ([]byte, error) {
+	var files []string
+	for _, totals := range sum.Sides {
+		files = append(files, totals.Side.results(""))
+	}
+
 	descriptions := map[string]string{}
 	for _, m := range metrics {
 		descriptions[m.name] = m.about
@@ -107,7 +143,8 @@ func (sum *Summary) page(meta Meta, figures []template.HTML) ([]byte, error) {
 		"Verdicts": sum.Verdicts,
 		"Meta":     meta,
 		"Figures":  figures,
-		"Table":    sum.table(),
+		"Tables":   sum.narrowTables(),
+		"Files":    append(files, jsonFile, replayFile, specFile),
 		"Note":     tableNote,
 		"Metrics":  descriptions,
 	})
@@ -130,6 +167,8 @@ type jsonVerdict struct {
 	Holds       bool   `json:"holds"`
 	NotMeasured bool   `json:"not_measured,omitempty"`
 	Detail      string `json:"detail"`
+	Incomplete  bool   `json:"incomplete,omitempty"`
+	Replay      string `json:"replay,omitempty"`
 }
 
 // A jsonCell holds the swept values of a cell, and the metrics that it has on one side.
@@ -139,13 +178,24 @@ type jsonCell struct {
 	Metrics map[string]jsonMetric `json:"metrics"`
 }
 
+// A jsonMetric has null for a statistic that is infinite.
 type jsonMetric struct {
 	Unit   string           `json:"unit"`
 	Trials int              `json:"trials"`
+	Never  int              `json:"never"` // the trials that never reached the metric's event
 	P50    measure.Interval `json:"p50"`
-	Mean   float64          `json:"mean"`
-	P99    float64          `json:"p99"`
-	Max    float64          `json:"max"`
+	Mean   *float64         `json:"mean"`
+	P99    *float64         `json:"p99"`
+	Max    *float64         `json:"max"`
+	// MaxObserved is the largest value that was measured before a trial ended.
+	MaxObserved float64 `json:"max_observed"`
+}
+
+func finiteOrNil(x float64) *float64 {
+	if math.IsInf(x, 0) {
+		return nil
+	}
+	return &x
 }
 
 func (sum *Summary) json(meta Meta) ([]byte, error) {
@@ -157,6 +207,8 @@ func (sum *Summary) json(meta Meta) ([]byte, error) {
 			Holds:       v.Holds(),
 			NotMeasured: v.Unmeasured,
 			Detail:      v.Detail(),
+			Incomplete:  v.Incomplete,
+			Replay:      v.Replay,
 		})
 	}
 	for cell, side := range sum.measured() {
@@ -178,13 +230,22 @@ func (sum *Summary) jsonCell(side Side, cell int) jsonCell {
 		if len(values) == 0 {
 			continue
 		}
+
+		observed := 0.0
+		for _, r := range sum.results[side][cell] {
+			if v := r.stored(m.name); v > observed {
+				observed = v
+			}
+		}
 		c.Metrics[m.name] = jsonMetric{
-			Unit:   m.unit,
-			Trials: len(values),
-			P50:    values.Median(),
-			Mean:   values.Stat("mean"),
-			P99:    values.Stat("p99"),
-			Max:    values.Stat("max"),
+			Unit:        m.unit,
+			Trials:      len(values),
+			Never:       len(values) - len(values.Finite()),
+			P50:         values.Median(),
+			Mean:        finiteOrNil(values.Stat("mean")),
+			P99:         finiteOrNil(values.Stat("p99")),
+			Max:         finiteOrNil(values.Stat("max")),
+			MaxObserved: observed,
 		}
 	}
 	return c

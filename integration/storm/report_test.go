@@ -59,6 +59,7 @@ expect:
 			r.Values[metricIndex("unavailable")] /= 10
 		}
 		r.Values[metricIndex("failed")] = 0
+		r.Values[metricIndex("unrecovered")] = 0
 		return r, nil
 	}
 	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(try), nil }}); err != nil {
@@ -78,7 +79,7 @@ expect:
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := sum.Report(dir, "raftdv-lab"); err != nil {
+	if err := sum.Report(); err != nil {
 		t.Fatal(err)
 	}
 	read := func(name string) []byte {
@@ -133,7 +134,7 @@ expect:
 	if got := out.Cells[0].Metrics["unavailable"].P50.Median; got != 3 {
 		t.Errorf("the first cell's median of unavailable = %v, want 3", got)
 	}
-	if n := strings.Count(string(read("REPLAY")), "raftdv-lab storm replay "); n != 80 {
+	if n := strings.Count(string(read("REPLAY")), " storm replay "); n != 80 {
 		t.Errorf("REPLAY has %d commands, want 80", n)
 	}
 	for what, c := range map[string]struct {

@@ -28,8 +28,15 @@ type Result struct {
 // noLeader is the failure of a trial at whose end the cluster has no leader.
 const noLeader = "no leader at the end of the trial"
 
+// stored returns the named metric as it was measured. Statistics use metric.value instead.
+func (r *Result) stored(metric string) float64 { return r.Values[metricIndex(metric)] }
+
+// aborted reports whether the trial violated an invariant, lost a write or could not be completed.
+func (r *Result) aborted() bool { return r.Failure != "" && r.Failure != noLeader }
+
 // newResult returns a result with the given values, keyed by metric. The other metrics are missing.
 func newResult(trial uint64, failure string, values map[string]float64) Result {
+	failure = strings.Join(strings.Fields(failure), " ")
 	r := Result{Trial: trial, Failure: failure, Values: slices.Repeat([]float64{math.NaN()}, len(metrics))}
 	for name, v := range values {
 		r.Values[metricIndex(name)] = v

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"sync"
 	"time"
 )
@@ -205,7 +204,6 @@ func (r *running) work() {
 			res = failed(i, err.Error())
 		}
 		res.Trial = i
-		res.Failure = strings.Join(strings.Fields(res.Failure), " ")
 		r.put(&res)
 	}
 }

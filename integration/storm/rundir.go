@@ -1,6 +1,9 @@
 package storm
 
 import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/yamlfile"
 	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
@@ -25,6 +29,8 @@ type Meta struct {
 	// Spec is the file name of the specification, and Trials its total number of simulations.
 	Spec   string `json:"spec"`
 	Trials uint64 `json:"trials"`
+	// Scenario, unless it is empty, is the SHA-256 checksum of the text with which the trials have run.
+	Scenario string `json:"scenario,omitempty"`
 	// Shard is the part of the experiment whose results the directory holds.
 	Shard Shard `json:"shard"`
 	// CPU is the CPU model name. A merged run lists the models of all machines.
@@ -33,84 +39,77 @@ type Meta struct {
 	// differ in it. Servers is the fingerprint of the servers of the real trials, if there are any.
 	Lab     string `json:"lab,omitempty"`
 	Servers string `json:"servers,omitempty"`
+	// Stock and DV are the paths of those servers.
+	Stock string `json:"stock,omitempty"`
+	DV    string `json:"dv,omitempty"`
 
 	measure.Origin
 }
 
-// Create creates the directory for a run. The paths of the servers must be given if the run is to have real
-// trials. If the directory already holds a run, Create returns an error unless that run has the same
-// specification, shard and binaries.
-func (s *Spec) Create(dir string, h Shard, servers ...string) error {
-	if h == (Shard{}) {
-		h = Shard{1, 1}
-	}
+// Create creates the directory for a run. If it already holds one, Create returns an error unless that run has the
+// same specification, shard and build.
+func (s *Spec) Create(dir string, h Shard) error {
 	lab, err := fingerprint.Self()
 	if err != nil {
 		return err
 	}
-
-	meta := Meta{Shard: h, CPU: cpuModel(), Lab: lab, Origin: measure.Here()}
-	if err := s.create(dir, meta); err != nil {
-		return err
-	}
-
-	recorded, err := ReadMeta(dir)
-	if err != nil {
-		return err
-	}
-	if recorded.Lab != lab {
-		return fmt.Errorf("%s holds results of another build of raftdv-lab: %s", dir, startAfresh)
-	}
-	if len(servers) == 0 {
-		return nil
-	}
-	return recordServers(dir, recorded, servers)
+	return s.create(dir, Meta{Shard: cmp.Or(h, Shard{1, 1}), CPU: cpuModel(), Lab: lab, Origin: measure.Here()})
 }
 
 // startAfresh is the remedy for a directory whose run cannot be resumed.
 const startAfresh = "remove it, or use a different directory with --dir"
 
-// recordServers adds the servers to the metadata of the run in dir. It fails if the run has used others.
-func recordServers(dir string, meta Meta, servers []string) error {
-	sum, err := fingerprint.Files(servers...)
+// UseServers records the servers for the real trials of the run in dir. It fails if the run has used others.
+func UseServers(dir, stock, dv string) error {
+	meta, err := ReadMeta(dir)
+	if err != nil {
+		return err
+	}
+	sum, err := fingerprint.Files(stock, dv)
 	if err != nil {
 		return err
 	}
 	if meta.Servers != "" && meta.Servers != sum {
-		return fmt.Errorf("%s holds results of another build of %s: %s",
-			dir, strings.Join(servers, " or "), startAfresh)
+		return fmt.Errorf("%s holds results of another build of %s or %s: %s", dir, stock, dv, startAfresh)
 	}
 
+	var stockErr, dvErr error
 	meta.Servers = sum
-	return writeMeta(dir, meta)
+	meta.Stock, stockErr = filepath.Abs(stock)
+	meta.DV, dvErr = filepath.Abs(dv)
+	return errors.Join(stockErr, dvErr, writeMeta(dir, meta))
 }
 
-// create writes the specification and the metadata to dir, unless it has them. It fails if dir holds a run
-// of another specification, shard or version.
+func checksum(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }
+
+// create writes the specification and the metadata to dir, unless it has them. It fails if dir holds other results.
 func (s *Spec) create(dir string, meta Meta) error {
 	meta.Spec = filepath.Base(s.File)
 	meta.Trials = s.Trials()
+	meta.Scenario = checksum(s.Text)
 
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	before, err := ReadMeta(dir)
-	if err == nil {
-		text, err := os.ReadFile(filepath.Join(dir, specFile))
+	if _, err := ReadMeta(dir); !errors.Is(err, fs.ErrNotExist) {
+		recorded, before, err := Load(dir)
 		switch {
 		case err != nil:
 			return err
-		case string(text) != string(s.Text):
+		case !bytes.Equal(recorded.Text, s.Text):
 			return fmt.Errorf("%s holds results of another specification: %s", dir, startAfresh)
 		case before.Shard != meta.Shard:
-			return fmt.Errorf("%s already holds the results of shard %d/%d: use a different directory", dir, before.Shard.I, before.Shard.N)
-		case before.Version != meta.Version:
-			return fmt.Errorf("%s holds results of version %s, this is %s: %s",
-				dir, before.Version, meta.Version, startAfresh)
+			return fmt.Errorf("%s already holds the results of shard %d/%d: use a different directory",
+				dir, before.Shard.I, before.Shard.N)
+		case before.Lab != meta.Lab || before.Version != meta.Version:
+			return fmt.Errorf("%s holds results of another build of raftdv-lab: %s", dir, startAfresh)
 		}
 		return nil
 	}
-	if !errors.Is(err, fs.ErrNotExist) {
+
+	for side := range sides {
+		if _, err := os.Stat(side.results(dir)); err == nil {
+			return fmt.Errorf("%s holds results of unknown origin, because it lacks %s: %s", dir, runFile, startAfresh)
+		}
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	if err := os.WriteFile(filepath.Join(dir, specFile), s.Text, 0o644); err != nil {
@@ -140,7 +139,7 @@ func cpuModel() string {
 
 // ReadMeta reads the metadata of the run in dir.
 func ReadMeta(dir string) (m Meta, err error) {
-	b, err := os.ReadFile(filepath.Join(dir, runFile))
+	b, err := yamlfile.Read(filepath.Join(dir, runFile))
 	if err == nil {
 		if err = json.Unmarshal(b, &m); err != nil {
 			err = fmt.Errorf("%s: %w", filepath.Join(dir, runFile), err)
@@ -149,17 +148,24 @@ func ReadMeta(dir string) (m Meta, err error) {
 	return m, err
 }
 
-// Load reads the specification and metadata of the run in dir.
+// Load reads the specification and metadata of the run in dir. It fails if the specification has been edited.
 func Load(dir string) (*Spec, Meta, error) {
 	m, err := ReadMeta(dir)
 	if err != nil {
 		return nil, m, fmt.Errorf("%s does not contain experiment results: %w", dir, err)
 	}
-	text, err := os.ReadFile(filepath.Join(dir, specFile))
+
+	path := filepath.Join(dir, specFile)
+	text, err := yamlfile.Read(path)
 	if err != nil {
 		return nil, m, err
 	}
-	s, err := Parse(filepath.Join(dir, specFile), text)
+	if m.Scenario != "" && m.Scenario != checksum(text) {
+		return nil, m, fmt.Errorf("%s has been edited since its trials ran: "+
+			"undo the edit, or run it in a different directory with --dir", path)
+	}
+
+	s, err := Parse(path, text)
 	return s, m, err
 }
 
@@ -199,6 +205,3 @@ func MergeAll(dir string, parts []string) (*Spec, error) {
 	}
 	return s, s.Merge(dir, parts)
 }
-
-// SpecPath returns the path of the specification in a run's directory.
-func SpecPath(dir string) string { return filepath.Join(dir, specFile) }

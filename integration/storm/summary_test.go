@@ -71,7 +71,7 @@ func TestTableAndVerdictsKeepCellsAndSidesApart(t *testing.T) {
 	if err := sum.Write(&out); err != nil {
 		t.Fatal(err)
 	}
-	golden.Compare(t, "testdata/summary.txt", out.String())
+	golden.Compare(t, "testdata/summary.txt", strings.NewReplacer(sum.tool, "raftdv-lab", sum.dir, "RUN").Replace(out.String()))
 }
 
 func TestPlotHasOnePointForEachCellAndSide(t *testing.T) {
@@ -143,25 +143,10 @@ expect: [unavailable.max < 600ms, unavailable.min > 400ms]
 	}
 }
 
-func TestVerdictsSayWhenTheyRelyOnUnfinishedOutages(t *testing.T) {
-	s := mustParse(t, `
-name: unfinished
-matrix: {transport: [stock, dv], members: [3, 5]}
-seeds: {count: 3}
-expect: [unavailable.p50 <= 10s, unavailable.p50 <= baseline]
-`)
-	sum := summarize(t, s, t.TempDir(), Selection{}, func(trial uint64) (Result, error) {
-		c, _ := s.trial(trial)
-		values := map[string]float64{"unavailable": 4000, "unrecovered": indicator(c.int("members") == 3)}
-		return newResult(trial, "", values), nil
-	})
-
-	fixed := &sum.Verdicts[0]
-	if fixed.Holds() || !strings.Contains(fixed.Detail(), "In 2 cells, outages had not ended") {
-		t.Errorf("got %v, want a violation by the unfinished outages of two cells", fixed)
-	}
-	relative := &sum.Verdicts[1]
-	if !relative.Holds() || !strings.Contains(relative.Detail(), "In 1 cell, it relies on outages") {
-		t.Errorf("got %v, want it to hold and to mention the unfinished outages of one cell", relative)
+func TestSeriesWithoutColorsOfTheirOwnAreRefused(t *testing.T) {
+	s := mustParse(t, "{name: x, matrix: {members: [1, 2, 3, 4, 5, 6, 7, 8]}}")
+	f := Figure{Metrics: []string{"terms"}, By: "members"}
+	if err := f.validate(s); err == nil || !strings.Contains(err.Error(), "plot over it") {
+		t.Errorf("validate() = %v, want advice to plot over the dimension", err)
 	}
 }

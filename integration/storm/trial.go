@@ -1,11 +1,6 @@
 package storm
 
 import (
-	"errors"
-	"fmt"
-	"io"
-	"io/fs"
-	"strings"
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
@@ -132,39 +127,4 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 		failure = noLeader
 	}
 	return newResult(trial, failure, values)
-}
-
-// Replay reruns one simulation and compares its result with the one stored in dir. If trace is set,
-// it first prints the events with their simulated times.
-func (s *Spec) Replay(w io.Writer, dir string, trial uint64, trace bool) error {
-	var tell func(at time.Duration, what string)
-	if trace {
-		tell = simulate.TraceTo(w)
-	}
-	again, err := s.simulate(trial, tell)
-	if err != nil {
-		return err
-	}
-	again.Failure = strings.Join(strings.Fields(again.Failure), " ")
-	row := s.row(&again)
-	for i, name := range s.header() {
-		fmt.Fprintf(w, "%-16s %s\n", name, row[i])
-	}
-	before := ""
-	err = s.each(Simulated.results(dir), nil, func(r *Result) {
-		if r.Trial == trial {
-			before = line(s.row(r))
-		}
-	})
-	switch {
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return err
-	case before == "":
-		fmt.Fprintln(w, "no stored result for this simulation")
-	case before != line(row):
-		return fmt.Errorf("the stored result differs from the result of the replay: %s", strings.TrimSpace(before))
-	default:
-		fmt.Fprintln(w, "matches the stored result")
-	}
-	return nil
 }

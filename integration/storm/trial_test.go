@@ -2,6 +2,7 @@ package storm
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,12 +17,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv("STORM_WORKER") == "" {
 		os.Exit(m.Run())
 	}
-	s, err := Parse("worker", []byte(os.Getenv("STORM_WORKER")))
-	if err == nil && os.Getenv("STORM_BREAKS") != "" {
-		err = fmt.Errorf("something broke")
-	}
-	if err == nil {
-		err = s.Work(os.Stdin, os.Stdout)
+	err := errors.New("something broke")
+	if os.Getenv("STORM_BREAKS") == "" {
+		err = Work(os.Stdin, os.Stdout)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -64,7 +62,7 @@ func TestWorkersMatchInProcessResults(t *testing.T) {
 	process := func(env ...string) func() (Runner, error) {
 		return func() (Runner, error) {
 			cmd := exec.Command(me)
-			cmd.Env = append(append(os.Environ(), "STORM_WORKER="+elections), env...)
+			cmd.Env = append(append(os.Environ(), "STORM_WORKER=1"), env...)
 			return s.NewWorker(cmd)
 		}
 	}

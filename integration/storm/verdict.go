@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
 )
@@ -17,11 +18,8 @@ type Verdict struct {
 	Cells     int
 	Violated  int
 	Unchecked int
-	// Unfinished is the number of violations that are due only to outages that outlasted their trials.
-	Unfinished int
-	// Truncated is the number of cells in which a comparison with the baseline holds, but might not if such
-	// outages had been measured to their ends. They are no violations, because both trials are equally long.
-	Truncated int
+	// Incomplete is set if some trials that the expectation needs have not run.
+	Incomplete bool
 	// Unmeasured is set if no selected cell has run on this side, or if the side lacks the metric.
 	Unmeasured bool
 
@@ -31,21 +29,37 @@ type Verdict struct {
 	Got    float64
 	Want   float64
 	Trials int
-	// Example is the number of a trial of that cell that contributes most to a violation, or -1.
-	Example int64
+	// Never counts those trials that never reached the metric's event, and Skipped the further trials of the cell
+	// to which the metric does not apply.
+	Never   int
+	Skipped int
+	// Aborted is set if a trial of the cell or of its baseline has failed without measurements, which is a violation.
+	Aborted bool
+
+	// Example is the number of the trial that contributes most to a violation, and Replay the command that repeats
+	// it. Replay is empty if there is no violation.
+	Example uint64
+	Replay  string
 }
 
 func (sum *Summary) judge(side Side, e *Expectation) Verdict {
-	v := Verdict{Expectation: *e, Side: side, Unmeasured: true, Got: math.NaN(), Want: math.NaN(), Example: -1}
+	v := Verdict{Expectation: *e, Side: side, Unmeasured: true}
 	if side == Real && metrics[metricIndex(e.Metric)].simulatedOnly {
 		return v
 	}
 
+	least := 0.0 // the margin of the worst cell
 	selected := sum.Spec.cellsOf(e)
 	for _, i := range selected {
 		c := &sum.Spec.Cells[i]
-		lacksBaseline := e.Factor != 0 && len(sum.results[side][c.baseline]) == 0
-		if len(sum.results[side][i]) == 0 || lacksBaseline {
+		results := sum.results[side][i]
+		baseline := results
+		if e.Factor != 0 {
+			baseline = sum.results[side][c.baseline]
+		}
+		fewest := min(len(results), len(baseline))
+		v.Incomplete = v.Incomplete || uint64(fewest) < sum.Spec.Seeds
+		if fewest == 0 {
 			continue
 		}
 		v.Unmeasured = false
@@ -56,65 +70,59 @@ func (sum *Summary) judge(side Side, e *Expectation) Verdict {
 		if e.Factor != 0 {
 			want += e.Factor * sum.values(side, c.baseline, e.Metric).Stat(e.Stat)
 		}
-		if math.IsNaN(got) || math.IsNaN(want) {
+
+		margin := e.margin(got, want)
+		example, aborted := firstAborted(slices.Concat(results, baseline))
+		aborted = aborted && e.Metric != "failed"
+		switch {
+		case aborted:
+			margin = math.Inf(-1)
+		case math.IsNaN(margin):
 			continue
+		default:
+			example = e.worstTrial(side, results, want)
 		}
 
 		v.Cells++
-		unfinished := e.reliesOnUnfinishedOutage(sum.results[side][i], want)
-		switch {
-		case !e.holds(got, want):
+		if aborted || !e.holds(got, want) {
 			v.Violated++
-		case unfinished && e.Factor != 0:
-			v.Truncated++
-		case unfinished:
-			v.Violated++
-			v.Unfinished++
 		}
-
-		if v.Cells == 1 || e.margin(got, want) < e.margin(v.Got, v.Want) {
+		if v.Cells == 1 || margin < least {
+			least = margin
 			v.Worst = c.describe(sum.swept)
 			v.Got = got
 			v.Want = want
 			v.Trials = len(values)
-			v.Example = e.worstTrial(sum.results[side][i], want)
+			v.Never = len(values) - len(values.Finite())
+			v.Skipped = len(results) - len(values)
+			v.Aborted = aborted
+			v.Example = example
 		}
 	}
 
 	v.Unchecked = len(selected) - v.Cells
-	if v.Violated == 0 {
-		v.Example = -1
+	if v.Violated > 0 {
+		v.Replay = sum.command(side, v.Example)
 	}
 	return v
 }
 
-// reliesOnUnfinishedOutage reports whether a limit on outages would be violated if those that
-// outlasted their trials went on forever.
-func (e *Expectation) reliesOnUnfinishedOutage(results []Result, limit float64) bool {
-	isOutage := e.Metric == "unavailable" || e.Metric == "downtime"
-	if !isOutage {
-		return false
-	}
-
-	var values measure.Values
+func firstAborted(results []Result) (trial uint64, found bool) {
 	for _, r := range results {
-		switch v := r.Values[metricIndex(e.Metric)]; {
-		case r.Values[metricIndex("unrecovered")] > 0:
-			values = append(values, math.MaxFloat32) // Infinities cannot be interpolated.
-		case !math.IsNaN(v):
-			values = append(values, v)
+		if r.aborted() {
+			return r.Trial, true
 		}
 	}
-	return !e.holds(values.Stat(e.Stat), limit)
+	return 0, false
 }
 
-// worstTrial returns the number of the trial whose own value fares worst in the comparison, or -1.
-func (e *Expectation) worstTrial(results []Result, want float64) int64 {
-	worst := int64(-1)
+// worstTrial returns the number of the trial whose own value fares worst in the comparison.
+func (e *Expectation) worstTrial(side Side, results []Result, want float64) uint64 {
+	worst := results[0].Trial
 	least := math.Inf(1)
 	for _, r := range results {
-		if margin := e.margin(r.Values[metricIndex(e.Metric)], want); margin < least {
-			worst = int64(r.Trial)
+		if margin := e.margin(r.value(side, e.Metric), want); margin < least {
+			worst = r.Trial
 			least = margin
 		}
 	}
@@ -152,31 +160,40 @@ func (v *Verdict) Detail() string {
 		text += fmt.Sprintf(" (%d more without data)", v.Unchecked)
 	}
 
-	unit := ""
-	if m.isTime() && v.Stat != "count" {
-		unit = " " + m.unit
+	if v.Incomplete {
+		text += ", but not all trials have run"
 	}
-	text += fmt.Sprintf(". The worst is %s, where %s.%s over %s is %s%s",
-		v.Worst, v.Metric, v.Stat, count(v.Trials, "trial"), measure.Format(v.Got), unit)
+	if v.Aborted {
+		return text + fmt.Sprintf(". It cannot be checked in %s, because trial %d has failed.", v.Worst, v.Example)
+	}
+
+	format := func(x float64) string {
+		if m.isTime() && v.Stat != "count" && !math.IsInf(x, 0) {
+			return measure.Format(x) + " " + m.unit
+		}
+		return measure.Format(x)
+	}
+	text += fmt.Sprintf(". The worst is %s, where %s.%s over %s is %s",
+		v.Worst, v.Metric, v.Stat, count(v.Trials, "trial"), format(v.Got))
 
 	if v.Factor != 0 {
-		text += fmt.Sprintf(" and the limit is %s%s", measure.Format(v.Want), unit)
+		text += " and the limit is " + format(v.Want)
 	}
-	if v.Unfinished > 0 {
-		text += fmt.Sprintf(". In %s, outages had not ended: raise the duration", count(v.Unfinished, "cell"))
+	if v.Never > 0 {
+		text += fmt.Sprintf(". The awaited event never came in %s", count(v.Never, "trial"))
 	}
-	if v.Truncated > 0 {
-		text += fmt.Sprintf(". In %s, it relies on outages that had not ended", count(v.Truncated, "cell"))
+	if v.Skipped > 0 {
+		text += fmt.Sprintf(". The metric does not apply to %s", count(v.Skipped, "further trial"))
 	}
-	if v.Example >= 0 {
-		text += fmt.Sprintf(". See trial %d", v.Example)
+	if v.Replay != "" {
+		text += fmt.Sprintf(". See %v trial %d", v.Side, v.Example)
 	}
 	return text + "."
 }
 
-// String formats the verdict as two lines.
+// String formats the verdict, its explanation and its command on a line each.
 func (v *Verdict) String() string {
-	return fmt.Sprintf("%s (%v): %s\n  %s", v.Word(), v.Side, v.Text, v.Detail())
+	return strings.TrimSpace(fmt.Sprintf("%s (%v): %s\n  %s\n  %s", v.Word(), v.Side, v.Text, v.Detail(), v.Replay))
 }
 
 // Holds reports whether all measured expectations hold.
@@ -193,10 +210,8 @@ func (sum *Summary) Measured() bool {
 // that ends without a leader is sound, because the faults may leave no majority.
 func (sum *Summary) Sound() bool {
 	for cell, side := range sum.measured() {
-		for _, r := range sum.results[side][cell] {
-			if r.Failure != "" && r.Failure != noLeader {
-				return false
-			}
+		if _, found := firstAborted(sum.results[side][cell]); found {
+			return false
 		}
 	}
 	return true

@@ -13,12 +13,24 @@ import (
 	"time"
 )
 
-// Work is the main loop of a worker process. It reads the numbers of the simulations to run from r,
-// and writes each result to w as a line of CSV.
-func (s *Spec) Work(r io.Reader, w io.Writer) error {
+// Work is the main loop of a worker process. It reads a scenario from r, as a quoted string, and then the numbers of
+// the trials to simulate. It writes each result to w as a line of CSV. Workers read no file, so an edit during a run
+// cannot change their results.
+func Work(r io.Reader, w io.Writer) error {
 	debug.SetGCPercent(workerGC)
 	debug.SetMemoryLimit(min(workerMemory, debug.SetMemoryLimit(-1)))
-	for in := bufio.NewScanner(r); in.Scan(); {
+
+	input := bufio.NewReader(r)
+	var text []byte
+	if _, err := fmt.Fscanf(input, "%q\n", &text); err != nil {
+		return fmt.Errorf("read the scenario: %w", err)
+	}
+	s, err := Parse(specFile, text)
+	if err != nil {
+		return err
+	}
+
+	for in := bufio.NewScanner(input); in.Scan(); {
 		trial, err := strconv.ParseUint(in.Text(), 10, 64)
 		if err != nil || trial >= s.Trials() {
 			return fmt.Errorf("invalid simulation number %q: the experiment has %d simulations", in.Text(), s.Trials())
@@ -27,7 +39,6 @@ func (s *Spec) Work(r io.Reader, w io.Writer) error {
 		if err != nil {
 			return err
 		}
-		res.Failure = strings.Join(strings.Fields(res.Failure), " ")
 		if _, err := io.WriteString(w, line(s.row(&res))); err != nil {
 			return err
 		}
@@ -76,6 +87,8 @@ func (s *Spec) NewWorker(cmd *exec.Cmd) (Runner, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start worker process: %w", err)
 	}
+
+	fmt.Fprintf(w.in, "%q\n", s.Text) // If the process has failed, Try says why.
 	return w, nil
 }
 

@@ -59,7 +59,7 @@ The argument is a file or, if there is none, the name of a shipped scenario.
 
 Results are written to --dir, by default runs/NAME. Trials that have a result there are not
 repeated, and the report shows the simulated and the real ones side by side. A run cannot be
-resumed after its binaries have changed.
+resumed after its scenario or its binaries have changed.
 
 Exit codes:
   0   all expectations hold
@@ -152,6 +152,8 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 	})
 	p.end()
 	if errors.Is(err, storm.ErrInterrupted) {
+		// The page must not keep the results of an earlier invocation. The interruption determines the exit code.
+		_ = reportStorm(io.Discard, s, o.dir, false)
 		err = fmt.Errorf("%w: run the same command to resume", err)
 	}
 	if err != nil {
@@ -198,14 +200,17 @@ func sideOf(isReal bool) storm.Side {
 // constructor for workers, which use the simulator or real processes.
 func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec, h storm.Shard) (func() (storm.Runner, error), error) {
 	if !o.real {
-		return stormWorkers(s, storm.SpecPath(o.dir)), s.Create(o.dir, h)
+		return stormWorkers(s), s.Create(o.dir, h)
 	}
 
 	p := clusterbench.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
 	if err := findBinaries(cmd.Context(), &p); err != nil {
 		return nil, err
 	}
-	if err := s.Create(o.dir, h, p.Stock, p.DV); err != nil {
+	if err := s.Create(o.dir, h); err != nil {
+		return nil, err
+	}
+	if err := storm.UseServers(o.dir, p.Stock, p.DV); err != nil {
 		return nil, err
 	}
 
@@ -304,13 +309,13 @@ func scheduledShard(env func(string) string) (int, error) {
 
 // stormWorkers returns a constructor for workers that run the experiment's simulations in child
 // processes of this binary.
-func stormWorkers(s *storm.Spec, spec string) func() (storm.Runner, error) {
+func stormWorkers(s *storm.Spec) func() (storm.Runner, error) {
 	return func() (storm.Runner, error) {
 		self, err := os.Executable()
 		if err != nil {
 			return nil, err
 		}
-		cmd := exec.Command(self, "storm", "worker", spec)
+		cmd := exec.Command(self, "storm", "worker")
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		return s.NewWorker(cmd)
 	}
@@ -318,15 +323,8 @@ func stormWorkers(s *storm.Spec, spec string) func() (storm.Runner, error) {
 
 func newStormWorkerCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "worker SPEC.yaml", Short: "Read trial numbers and write their results (used internally by storm)", Hidden: true,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := readSpec(args[0])
-			if err != nil {
-				return err
-			}
-			return s.Work(cmd.InOrStdin(), cmd.OutOrStdout())
-		},
+		Use: "worker", Short: "Simulate trials for another process", Hidden: true, Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return storm.Work(cmd.InOrStdin(), cmd.OutOrStdout()) },
 	}
 }
 
@@ -342,7 +340,7 @@ func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, selection storm
 			cells, trials, each.Round(time.Second), (each * time.Duration(trials)).Round(time.Second))
 		return nil
 	}
-	t, err := stormWorkers(s, s.File)()
+	t, err := stormWorkers(s)()
 	if err != nil {
 		return err
 	}

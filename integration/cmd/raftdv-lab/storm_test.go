@@ -4,15 +4,20 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"html"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/raftdv/dv/integration/release/packaging"
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/storm"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/ops/cli"
@@ -62,6 +67,7 @@ func TestStormCommandExitCodeReflectsExperimentOutcome(t *testing.T) {
 	}{
 		{"holds", satisfiedExpectation, 0, "holds (simulated): rounds.max <= 3"},
 		{"violated", "rounds.max <= 0 where transport = dv", 1, "VIOLATED (simulated): rounds.max <= 0"},
+		{"leaderless", "time_to_leader.max <= 1h", 1, "over 2 trials is ∞"},
 		{"bad", "rouns.max <= 3", cli.ExitUsage, `small.yaml:9:`},
 	} {
 		spec := stormSpec(t, dir, 2, c.expect)
@@ -91,6 +97,110 @@ func TestStormCommandExitCodeReflectsExperimentOutcome(t *testing.T) {
 	}
 	if e := wait(); e.Code != 3 || !strings.Contains(e.Stderr, "run the same command to resume") {
 		t.Errorf("interrupted run = %+v, want exit code 3 and a hint to resume", e)
+	}
+	page, err := os.ReadFile(filepath.Join(dir, "ended", storm.ReportFile))
+	if err != nil || !strings.Contains(string(page), " of 20000 simulated trials") {
+		t.Errorf("the page of the interrupted run does not say that it is incomplete: %v", err)
+	}
+}
+
+func TestCommandsOfAReportRepeatTheirTrialsFromAnyDirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "Ann's $HOME")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(rebuiltLab(t), filepath.Join(dir, "my lab")); err != nil {
+		t.Fatal(err)
+	}
+	shell := func(in, command string) clitest.Result {
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", command)
+		cmd.Dir = in
+		cmd.Env = append(os.Environ(), clitest.RunMainEnv+"=1")
+		return clitest.Run(t, cmd)
+	}
+
+	stormSpec(t, dir, 1, "unavailable.max = 0")
+	if e := shell(dir, "./my\\ lab storm small.yaml"); e.Code != exitViolated {
+		t.Fatalf("got %+v, want a violation", e)
+	}
+
+	run := filepath.Join(dir, "runs", "small")
+	page, err := os.ReadFile(filepath.Join(run, storm.ReportFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	commands := []string{". ./REPLAY"}
+	for _, match := range regexp.MustCompile(`class="command">([^<]*)`).FindAllStringSubmatch(string(page), -1) {
+		commands = append(commands, html.UnescapeString(match[1]))
+	}
+
+	// The page names a failed trial, a violation, and a picture for each transport.
+	e := shell(run, strings.Join(commands, "\n"))
+	if got, want := strings.Count(e.Stdout, "matches the stored result"), 4+4; e.Code != 0 || got != want {
+		t.Errorf("%q repeated %d trials, want %d: %s", commands, got, want, e.Stderr)
+	}
+}
+
+func TestRealTrialIsReplayedOnRealProcesses(t *testing.T) {
+	server, err := cluster.Build(t.Context(), cluster.Etcd)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	dir := t.TempDir()
+	spec := "{name: r, matrix: {transport: stock}, seeds: {count: 1}, warm_up: 100ms, duration: 300ms, " +
+		"expect: [ops.max < 0]}"
+	if err := os.WriteFile(filepath.Join(dir, "r.yaml"), []byte(spec), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	e := clitest.RunMain(t, dir, "storm", "r.yaml", "--real", "--stock="+server, "--dv="+server)
+	if !strings.Contains(e.Stdout, "runs/r 0 --real\n") {
+		t.Fatalf("got %+v, want a command for the real trial", e)
+	}
+
+	e = clitest.RunMain(t, dir, "storm", "replay", "runs/r", "0", "--real")
+	if e.Code != 0 || !strings.HasPrefix(e.Stdout, "real trial") {
+		t.Errorf("got %+v, want a real replay with the servers of the run", e)
+	}
+}
+
+func TestRepeatedInterruptsLeaveNoFilesOfARealTrial(t *testing.T) {
+	dir, tmp := t.TempDir(), t.TempDir()
+	for name, text := range map[string]string{
+		"r.yaml": "{name: r, priorities: {m1: 1}}", // Priorities need a file in TMPDIR, which is removed last.
+		"server": "#!/bin/sh\n: >\"$0.started\"\nexec sleep 60\n",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	server := filepath.Join(dir, "server")
+	cmd := clitest.Command(t, dir, "storm", "r.yaml", "--real", "--stock="+server, "--dv="+server)
+	cmd.Env = append(cmd.Env, "TMPDIR="+tmp)
+	wait := clitest.Start(t, cmd)
+	poll.Until(t, "a server has started", func() bool {
+		_, err := os.Stat(server + ".started")
+		return err == nil
+	})
+
+	go func() {
+		for cmd.Process.Signal(os.Interrupt) == nil {
+			runtime.Gosched()
+		}
+	}()
+	wait()
+	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
+		t.Errorf("the temporary directory holds %v with the error %v, want nothing", left, err)
+	}
+}
+
+func TestCommandsRefuseAnEndlessFile(t *testing.T) {
+	for _, args := range [][]string{{"storm"}, {"analyze"}, {"jepsen", "--scenario"}} {
+		e := clitest.RunMain(t, t.TempDir(), append(args, "/dev/zero")...)
+		if e.Code == 0 || !strings.Contains(e.Stderr, "exceeds the limit of 1 MiB") {
+			t.Errorf("%s: got %+v, want a refusal", args[0], e)
+		}
 	}
 }
 
@@ -388,8 +498,8 @@ func TestRealRunIsNotResumedWithOtherServers(t *testing.T) {
 	}
 
 	// The run begins in the simulator, and then gets its servers.
-	for _, servers := range [][]string{nil, {"stock", "dv"}, {"stock", "dv"}, nil} {
-		if err := s.Create("run", storm.Shard{}, servers...); err != nil {
+	for range 2 {
+		if err := errors.Join(s.Create("run", storm.Shard{}), storm.UseServers("run", "stock", "dv")); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/raftdv/dv/integration/bench/clusterbench"
+	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/storm"
+	"github.com/raftdv/dv/internal/dev/fingerprint"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
@@ -36,11 +40,12 @@ func newStormMergeCmd() *cobra.Command {
 }
 
 func newStormReplayCmd() *cobra.Command {
-	var trace bool
+	var trace, isReal bool
+	var servers clusterbench.Programs
 	cmd := &cobra.Command{
 		Use: "replay RUN TRIAL", Short: "Repeat one trial and compare it with the recorded result", Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, _, err := storm.Load(args[0])
+			s, meta, err := storm.Load(args[0])
 			if err != nil {
 				return cli.Usage(err)
 			}
@@ -49,11 +54,42 @@ func newStormReplayCmd() *cobra.Command {
 				return cli.Usage(fmt.Errorf(
 					"invalid simulation number %s: the experiment has simulations 0 to %d", args[1], s.Trials()-1))
 			}
-			return s.Replay(cmd.OutOrStdout(), args[0], trial, trace)
+			if !isReal {
+				return s.Replay(cmd.OutOrStdout(), args[0], trial, trace)
+			}
+
+			if err := findServersOf(cmd, meta, &servers); err != nil {
+				return cli.Exit(exitIncomplete, err)
+			}
+			return s.ReplayReal(cmd.OutOrStdout(), args[0], trial, s.RealRunner(cmd.Context(), servers))
 		},
 	}
-	cmd.Flags().BoolVar(&trace, "trace", false, "first print the faults, election events, roles and votes")
+	f := cmd.Flags()
+	f.BoolVar(&trace, "trace", false, "first print the faults, election events, roles and votes")
+	f.BoolVar(&isReal, "real", false, "repeat the trial on real processes")
+	f.StringVar(&servers.Stock, "stock", "", "with --real, the path of stock etcd (default: that of the run)")
+	f.StringVar(&servers.DV, "dv", "", "with --real, the path of etcd-dv (default: that of the run)")
+	cmd.MarkFlagsMutuallyExclusive("trace", "real")
 	return cmd
+}
+
+// findServersOf completes p with the servers of a run, and warns if they are not the builds that it has used.
+func findServersOf(cmd *cobra.Command, meta storm.Meta, p *clusterbench.Programs) error {
+	p.Stock = cmp.Or(p.Stock, meta.Stock)
+	p.DV = cmp.Or(p.DV, meta.DV)
+	p.Progress = measure.Progress(cmd.ErrOrStderr())
+	if err := findBinaries(cmd.Context(), p); err != nil {
+		return err
+	}
+
+	sum, err := fingerprint.Files(p.Stock, p.DV)
+	if err != nil {
+		return fmt.Errorf("%w: pass the servers with --stock and --dv", err)
+	}
+	if meta.Servers != "" && sum != meta.Servers {
+		fmt.Fprintf(cmd.OutOrStdout(), "The stored results are of another build of %s or %s.\n", p.Stock, p.DV)
+	}
+	return nil
 }
 
 func newStormReportCmd() *cobra.Command {
@@ -75,7 +111,7 @@ func reportStorm(out io.Writer, s *storm.Spec, dir string, wantAll bool) error {
 	if err != nil {
 		return cli.Exit(exitIncomplete, err)
 	}
-	if err := errors.Join(sum.Write(out), sum.Report(dir, os.Args[0])); err != nil {
+	if err := errors.Join(sum.Write(out), sum.Report()); err != nil {
 		return cli.Exit(exitIncomplete, err)
 	}
 	fmt.Fprintf(out, "\n%s\n", filepath.Join(dir, storm.ReportFile))

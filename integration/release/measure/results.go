@@ -145,7 +145,10 @@ type elections struct {
 // A stormCell is a cell in the results of a scenario.
 type stormCell struct {
 	Values  map[string]string
-	Metrics map[string]struct{ Trials, Mean, Max float64 }
+	Metrics map[string]struct {
+		Trials, Mean float64
+		Max          float64 `json:"max_observed"`
+	}
 }
 
 func (r results) cells(step string) ([]stormCell, error) {

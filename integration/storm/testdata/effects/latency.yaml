@@ -11,6 +11,6 @@ expect:
   - latency.min >= 20ms
   - tail_latency.max < 50ms where kind = none
   - tail_latency.max < 50ms where kind = crash and victim = follower
-  - tail_latency.min = 7s where kind = pause
-  - latency.min = 7s where kind = crash and victim = all
-  - latency.min = 7s where kind = pause and victim = all
+  - tail_latency.min > 1h where kind = pause
+  - latency.min > 1h where kind = crash and victim = all
+  - latency.min > 1h where kind = pause and victim = all
