@@ -1,9 +1,9 @@
 package storm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"go.yaml.in/yaml/v4"
 
@@ -131,35 +131,21 @@ func (p *parser) checkCombinations(root, m *yaml.Node, out []exclusion) {
 			p.problem(list.Content[i], fmt.Sprintf("exclude[%d]", i), "the exclusion matches no parameter combination")
 		}
 	}
-	said := map[string]bool{}
-	say := func(dimension, what string) {
-		if said[what] {
-			return
-		}
-		said[what] = true
-		at := m
-		if _, v := entry(m, dimension); v != nil {
-			at = v
-		}
-		p.problem(at, join("matrix", dimension), "%s", what)
+	say := func(dimension, format string, args ...any) {
+		_, v := entry(m, dimension)
+		p.problem(cmp.Or(v, m), join("matrix", dimension), format, args...)
 	}
 	for i := range p.spec.Cells {
 		c := &p.spec.Cells[i]
 		if m, err := sim.ModelByName(c.Value("link")); err == nil && m.Medium.Lossless && c.float("loss") > 0 {
-			say("loss", fmt.Sprintf("%s is invalid for the lossless link %s: exclude the combination", c.Value("loss"), m.Name))
+			say("loss", "%s is invalid for the lossless link %s: exclude the combination", c.Value("loss"), m.Name)
 		}
-		heartbeat, _ := time.ParseDuration(c.Value("heartbeat"))
-		election, _ := time.ParseDuration(c.Value("election"))
+
+		heartbeat, election := c.time("heartbeat"), c.time("election")
 		if election%heartbeat != 0 || election < minElectionTicks*heartbeat {
-			say(
-				"election",
-				fmt.Sprintf(
-					"%v with a heartbeat of %v: the election timeout must be a multiple of the heartbeat and at least %d times as long; change the values or exclude the combination",
-					election,
-					heartbeat,
-					minElectionTicks,
-				),
-			)
+			say("election", "%v with a heartbeat of %v: the election timeout must be a multiple of the heartbeat and "+
+				"at least %d times as long; change the values or exclude the combination",
+				election, heartbeat, minElectionTicks)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -146,29 +147,24 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 	n, where := locate(root, e.InstanceLocation)
 	switch k := e.ErrorKind.(type) {
 	case *kind.OneOf: // an experiment parameter takes either one value or a list of values
-		variable := &dimension{}
-		if d := indexOf(dimensions, last(e.InstanceLocation)); d >= 0 {
-			p.dimensionError(n, where, &dimensions[d])
-		} else {
-			p.dimensionError(n, where, variable)
+		d := &dimension{} // a variable
+		if i := indexOf(dimensions, e.InstanceLocation[len(e.InstanceLocation)-1]); i >= 0 {
+			d = &dimensions[i]
 		}
-		return
+		p.dimensionError(n, where, d)
 	case *kind.AdditionalProperties:
 		for _, name := range k.Properties {
 			key, _ := entry(n, name)
 			p.problem(key, join(where, name), "unknown key: use any of %s", strings.Join(known(e.InstanceLocation), ", "))
 		}
-		return
 	case *kind.Required:
 		p.problem(n, where, "missing required keys: %s", strings.Join(k.Missing, ", "))
-		return
 	case *kind.Enum:
 		var want []string
 		for _, w := range k.Want {
 			want = append(want, fmt.Sprint(w))
 		}
 		p.problem(n, where, "%q: use any of %s", n.Value, strings.Join(want, ", "))
-		return
 	case *kind.Type:
 		if where == "duration" || where == "warm_up" {
 			p.problem(n, where, "%s is not a duration: include a unit, like 1.5s or 200ms", quoted(n))
@@ -184,35 +180,29 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 			return
 		}
 		p.problem(n, where, "the value is %s, but must be %s", article(k.Got), strings.Join(articles(k.Want), " or "))
-		return
 	case *kind.Pattern:
 		if k.Want == timePattern {
 			p.problem(n, where, "%q is not a duration: include a unit, like 1.5s or 200ms", k.Got)
 		} else {
 			p.problem(n, where, "%q: use at most 64 lowercase letters, digits and hyphens", k.Got)
 		}
-		return
 	case *kind.Minimum:
 		p.problem(n, where, "%s is too small: use %s or more", n.Value, k.Want.RatString())
-		return
 	case *kind.Maximum:
 		p.problem(n, where, "%s is too large: use %s or less", n.Value, k.Want.RatString())
-		return
 	case *kind.MinLength, *kind.MinProperties, *kind.MinItems:
 		p.problem(n, where, "must not be empty")
-		return
 	case *kind.MaxProperties:
 		p.problem(n, where, "the mapping has %d keys, the maximum is %d", k.Got, k.Want)
-		return
 	case *kind.MaxItems:
 		p.problem(n, where, "the list has %d entries, the maximum is %d", k.Got, k.Want)
-		return
-	}
-	if len(e.Causes) == 0 {
-		p.problem(n, where, "%v", e)
-	}
-	for _, c := range e.Causes {
-		p.schemaError(root, c)
+	default:
+		if len(e.Causes) == 0 {
+			p.problem(n, where, "%v", e)
+		}
+		for _, c := range e.Causes {
+			p.schemaError(root, c)
+		}
 	}
 }
 
@@ -282,19 +272,7 @@ func known(at []string) []string {
 	if items, ok := s["items"].(object); ok {
 		s = items
 	}
-	var names []string
-	for name := range s["properties"].(object) {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
-}
-
-func last(path []string) string {
-	if len(path) == 0 {
-		return ""
-	}
-	return path[len(path)-1]
+	return slices.Sorted(maps.Keys(s["properties"].(object)))
 }
 
 func article(jsonType string) string {

@@ -1,6 +1,7 @@
 package storm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,12 +77,9 @@ func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	if cfg.Jobs == 0 {
-		cfg.Jobs = 1
-	}
-	if cfg.Shard == (Shard{}) {
-		cfg.Shard = Shard{1, 1}
-	}
+	cfg.Jobs = cmp.Or(cfg.Jobs, 1)
+	cfg.Shard = cmp.Or(cfg.Shard, Shard{1, 1})
+
 	unlock, err := lock(cfg.Dir)
 	if err != nil {
 		return err

@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
@@ -191,12 +190,8 @@ func MergeAll(dir string, parts []string) (*Spec, error) {
 		if n.Lab != m.Lab {
 			m.Lab = "" // The shards still merge, but no binary can add trials to them.
 		}
-		if !slices.Contains(machines, n.Machine) {
-			machines = append(machines, n.Machine)
-		}
-		if !slices.Contains(cpus, n.CPU) {
-			cpus = append(cpus, n.CPU)
-		}
+		machines = appendNew(machines, n.Machine)
+		cpus = appendNew(cpus, n.CPU)
 	}
 	m.Machine = strings.Join(machines, "; ")
 	merged := Meta{Shard: Shard{1, 1}, CPU: strings.Join(cpus, "; "), Lab: m.Lab, Origin: m.Origin}

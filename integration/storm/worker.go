@@ -3,13 +3,13 @@ package storm
 import (
 	"bufio"
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"os/exec"
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -74,7 +74,7 @@ const maxStderr = 500
 func (s *Spec) NewWorker(cmd *exec.Cmd) (Runner, error) {
 	w := &worker{spec: s, cmd: cmd}
 	cmd.Stderr = &w.errs
-	detach(cmd)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not interrupt a trial.
 	var err error
 	if w.in, err = cmd.StdinPipe(); err != nil {
 		return nil, err
@@ -120,9 +120,5 @@ func (w *worker) Close() error {
 		return nil
 	}
 	w.in.Close()
-	err := w.cmd.Wait()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		return exit
-	}
-	return err
+	return w.cmd.Wait()
 }
