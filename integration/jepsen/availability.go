@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/aclements/go-moremath/stats"
+	"github.com/dustin/go-humanize/english"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
@@ -100,7 +101,7 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 		compared++
 		ours, theirs := dv.Faults[i].Availability, stock.Faults[i].Availability
 		if ours.Lost > theirs.Lost {
-			c.AddAnomaly("lost-sessions", nil, "%s at %.0f s: etcd-dv lost %d of %d sessions, stock etcd %d", f.Name(),
+			c.AddAnomaly("lost-sessions", nil, "%s at %.1f s: etcd-dv lost %d of %d sessions, stock etcd %d", f.Name(),
 				dv.Faults[i].Begin.Seconds(), ours.Lost, ours.Sessions, theirs.Lost)
 		}
 		if f.kind().traits&hitsLeader != 0 {
@@ -115,8 +116,10 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 		tallies[name].check(&c, name, t.Members*workload.ClientsPerMember)
 	}
 	sum := tallies[allNemeses]
-	c.Note = fmt.Sprintf("etcd-dv vs. stock etcd in %d faults: %d lost sessions vs. %d, %d failed requests vs. %d, %d counted terms vs. %d",
-		compared, sum.dv.Lost, sum.stock.Lost, sum.dv.Failed, sum.stock.Failed, sum.dv.Terms, sum.stock.Terms)
+	c.Note = fmt.Sprintf("etcd-dv vs. stock etcd in %s: %s vs. %d, %s vs. %d, %s vs. %d",
+		english.Plural(compared, "fault", ""), english.Plural(sum.dv.Lost, "lost session", ""), sum.stock.Lost,
+		english.Plural(sum.dv.Failed, "failed request", ""), sum.stock.Failed,
+		english.Plural(sum.dv.Terms, "counted term", ""), sum.stock.Terms)
 	if compared == 0 || compared < len(t.Schedule) {
 		c.MarkUnknown("only %d of %d faults were completed and measured in both clusters", compared, len(t.Schedule))
 	}

@@ -36,14 +36,14 @@ func TestBrowserReportLinksLeadToAnomaly(t *testing.T) {
 	look("tests", `document.querySelectorAll("td a").length == 2`)
 	p.Click(`a[href^="stock-3"]`)
 	p.Wait(`document.querySelector("h1")?.textContent.startsWith("stock")`)
-	p.Click("#related")
+	p.Click(".related")
 	look(
 		"report",
 		`document.querySelector("h1").textContent == "dv, 3 members: invalid" && [...document.images].filter(i => i.naturalWidth > 0).length == 2`,
 	)
 	p.Click("#checkers a")
-	p.Wait(`document.querySelector("h2:target + div .marked") != null`)
-	p.Click("nav a")
-	p.Click(`a[href="linear-register.html"]`)
+	p.Wait(`document.querySelector(":target .marked") != null`)
+	p.CheckLayout("jepsen-timeline")
+	p.Click(`#register-0 a`)
 	p.Wait(`document.querySelectorAll("svg rect").length > 10`)
 }

@@ -1,6 +1,7 @@
 package jepsen
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,9 +10,11 @@ import (
 	"path/filepath"
 	"runtime/metrics"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
@@ -35,7 +38,8 @@ type Results struct {
 	// Flags holds the flags of each server that ran, by transport. It omits those that set up the
 	// cluster and its authentication.
 	Flags map[string]Flags `json:"flags"`
-	// Complete reports whether the test reached its final reads.
+	// Complete reports whether the checkers saw the history of a test that ran to its end. Other
+	// results are neither reused nor compared.
 	Complete bool `json:"complete"`
 	// Ops counts the client operations by completion type.
 	Ops      map[history.Type]int `json:"ops"`
@@ -71,9 +75,18 @@ type Outcome struct {
 	// Done reports whether the fault took effect, was healed, and was followed by a successful read
 	// through every member.
 	Done bool `json:"done"`
+	// Problem says which of these failed first. It is empty if the history ends before a failure.
+	// Unless Done is set, Healed and Recovered are only the times at which the attempts ended.
+	Problem string `json:"problem,omitempty"`
 	// Availability includes counts of requests and sessions only if Test.Availability is set.
 	Availability Availability `json:"availability"`
 }
+
+// problems holds the meaning of each operation's failure.
+var problems = map[string]string{opStart: "no effect", opEffect: "no effect", opHeal: "not healed", opRead: "not recovered"}
+
+// fail records a failed operation of the fault, unless an earlier one has failed.
+func (o *Outcome) fail(op *history.Op) { o.Problem = cmp.Or(o.Problem, problems[op.F]+": "+op.Error) }
 
 func (o *Outcome) measured() bool { return o.Done && o.Availability.Sessions > 0 }
 
@@ -91,7 +104,7 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 		return Entry{}, err
 	}
 	e := Entry{Dir: dir}
-	if e.Test, err = ReadTest(dir); err != nil {
+	if e.Test, err = readTestAsRun(dir); err != nil {
 		return e, err
 	}
 	file, err := os.Open(filepath.Join(dir, historyFile))
@@ -159,13 +172,13 @@ func (l Limits) apply(ctx context.Context) (context.Context, func()) {
 }
 
 func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
-	r := &Results{Ops: map[history.Type]int{}, Flags: map[string]Flags{}}
+	r := &Results{Ops: map[history.Type]int{}, Flags: map[string]Flags{}, Complete: t.ranToEnd(ops)}
 	for _, transport := range t.Transports() {
 		r.Flags[transport] = t.effectiveFlags().For(transport)
 	}
 
 	for _, op := range ops {
-		if r.Complete = r.Complete || op.Final; fromWorkload(op) {
+		if fromWorkload(op) {
 			r.Ops[op.Type]++
 		}
 	}
@@ -186,6 +199,20 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 	return r
 }
 
+// ranToEnd reports whether the history contains the last operations of the test, and none of them
+// was interrupted. They may have failed for another reason.
+func (t *Test) ranToEnd(ops []*history.Op) bool {
+	last := history.Filter(ops, func(op *history.Op) bool {
+		if t.Existing != nil && !t.Existing.comparesMembers() {
+			return op.Final
+		}
+		return op.F == opCompare && op.Value.Fault == ""
+	})
+	return len(last) > 0 && !slices.ContainsFunc(last, func(op *history.Op) bool {
+		return op.Error == history.Unfinished || strings.Contains(op.Error, context.Canceled.Error())
+	})
+}
+
 // checkFaults checks the faults of the test's scenario or schedule.
 func (r *Results) checkFaults(t *Test, ops []*history.Op) workload.Result {
 	if t.Scenario != nil {
@@ -199,8 +226,8 @@ func (r *Results) checkFaults(t *Test, ops []*history.Op) workload.Result {
 // through every member.
 func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 	c := workload.Result{Checker: "nemesis"}
-	done, sound := 0, true // sound is true while all operations of the current fault have succeeded.
-	var firstTerm uint64   // the term in which the current fault began
+	done := 0
+	var firstTerm uint64 // the term in which the current fault began
 	for _, op := range history.Filter(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F != opCompare }) {
 		if op.F == opCrash {
 			addCrash(&c, op)
@@ -208,7 +235,7 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 		}
 		if op.F == opStart || r.Faults == nil {
 			r.Faults = append(r.Faults, Outcome{Fault: op.Value.Fault, Index: op.Index, Begin: op.Begin})
-			firstTerm, sound = op.Value.Term, true
+			firstTerm = op.Value.Term
 		}
 		f := &r.Faults[len(r.Faults)-1]
 		if f.Recovered = op.End; op.F != opRead && !f.Done {
@@ -216,18 +243,19 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 		}
 		switch {
 		case op.Type != history.OK:
-			sound = false
+			f.fail(op)
 			c.MarkUnknown("%s", op)
 		case op.F == opRead:
-			if done++; sound {
+			if done++; f.Problem == "" {
 				f.Done, f.Availability.Terms = true, int(op.Value.Term-firstTerm)
 			}
 		case op.Value.Observed != "":
 			f.Observed = append(f.Observed, op.Value.Observed)
 		}
 	}
-	if c.Note = fmt.Sprintf("%d faults", done); done < len(t.Schedule) {
-		c.MarkUnknown("the test ended after %d of %d faults", done, len(t.Schedule))
+	c.Note = english.Plural(done, "fault", "")
+	if done < len(t.Schedule) {
+		c.MarkUnknown("the test ended after %d of %s", done, english.Plural(len(t.Schedule), "fault", ""))
 	}
 	return c
 }

@@ -9,8 +9,8 @@
 // A test with a [Scenario] plays a timeline instead (play.go). Either passes [Flags] to the members.
 // A test of an [Existing] cluster runs in the calling process, and injects nothing (existing.go).
 // [Check] needs only the test's directory, to which it writes the results (check.go, replicas.go,
-// order.go) and the HTML report (report.go). [Assert] compares the results of etcd-dv and stock etcd under
-// the same schedule (availability.go).
+// order.go) and the HTML report (report.go, scenes.go).
+// [Assert] compares the results of etcd-dv and stock etcd under the same schedule (availability.go).
 //
 // Package workload contains the workloads and their checkers, package history defines the format of
 // histories, and package scenario contains scripted tests that use both. Package pairs combines

@@ -47,7 +47,7 @@ func TestCommandsInjectFaultsIntoExistingCluster(t *testing.T) {
 	args := "--workload register" + o.faultsFlag()
 
 	out := o.jepsen(0, args+" --nemesis pause --time-limit 2", nil)
-	wantText(t, out, "kill -STOP $PID", "targets are: pause ", "m3 is process ", "served no read", "1 faults")
+	wantText(t, out, "kill -STOP $PID", "targets are: pause ", "m3 is process ", "served no read", "1 fault")
 
 	// The keys can be removed only if the member has been resumed.
 	interrupt := func(p *os.Process) {

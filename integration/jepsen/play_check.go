@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/timeline"
@@ -50,7 +52,7 @@ func (r *Results) checkTimeline(t *Test, ops []*history.Op) workload.Result {
 		}
 	}
 
-	c.Note = fmt.Sprintf("%d faults", len(r.Faults))
+	c.Note = english.Plural(len(r.Faults), "fault", "")
 	if r.Missed > 0 {
 		c.Note += "; missed: " + strings.Join(missed, ", ")
 		c.MarkUnknown("some injections found no target in time: change the timeline")
@@ -89,6 +91,9 @@ func outcomeOf(start *history.Op, later []*history.Op) Outcome {
 
 		if op.Value.Observed != "" {
 			o.Observed = append(o.Observed, op.Value.Observed)
+		}
+		if op.Type != history.OK {
+			o.fail(op)
 		}
 		switch op.F {
 		case opEffect:

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 )
@@ -111,7 +113,8 @@ func checkReplicas(ops []*history.Op) workload.Result {
 				cmp.Or(op.Value.Fault, "the test"), op.Value.Digests)
 		}
 	}
-	if c.Note = fmt.Sprintf("%d comparisons of revision and hash", comparisons); !final {
+	c.Note = english.Plural(comparisons, "comparison", "") + " of revision and hash"
+	if !final {
 		c.MarkUnknown("the members were not compared at the end of the test")
 	}
 	return c

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
@@ -24,11 +23,6 @@ const (
 	// rateSteps is the maximum number of points in the rate plot. Each point covers at least one
 	// second.
 	rateSteps = 300
-	// timelineOps bounds the total number of operations on the timeline page. The page shows
-	// timelineBefore operations before each point of interest, and up to timelineAfter operations
-	// after it.
-	timelineOps                   = 10000
-	timelineBefore, timelineAfter = 15, 60
 )
 
 //go:embed pages
@@ -38,10 +32,15 @@ var pages = template.Must(template.New("").Funcs(template.FuncMap{
 	"millis":  millis,
 	"seconds": func(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()) },
 	"exact":   func(d time.Duration) string { return fmt.Sprintf("%.4f", d.Seconds()) },
-	"within":  func(e Entry) string { return filepath.Base(filepath.Dir(e.Dir)) + "/" + e.Time() },
 }).ParseFS(pageFiles, "pages/*"))
 
-func visualizationFile(checker string) string { return "linear-" + checker + ".html" }
+// visualizationFile returns the file name of a checker's i-th visualization.
+func visualizationFile(checker string, i int) string {
+	if i == 0 {
+		return "linear-" + checker + ".html"
+	}
+	return fmt.Sprintf("linear-%s-%d.html", checker, i+1)
+}
 
 func writePage(dir, name string, data any) error {
 	var page bytes.Buffer
@@ -57,8 +56,8 @@ func writeReport(e Entry, ops []*history.Op) error {
 	latency, rate := plots(e.Results, ops)
 	files := map[string][]byte{"latency.svg": latency, "rate.svg": rate}
 	for _, c := range e.Results.Checkers {
-		if c.Visualization != nil {
-			files[visualizationFile(c.Checker)] = c.Visualization
+		for i, page := range c.Visualizations {
+			files[visualizationFile(c.Checker, i)] = page
 		}
 	}
 	errs := []error{writePage(e.Dir, "timeline.html", struct {
@@ -68,23 +67,33 @@ func writeReport(e Entry, ops []*history.Op) error {
 	for name, content := range files {
 		errs = append(errs, os.WriteFile(filepath.Join(e.Dir, name), content, 0o644))
 	}
-	related := slices.DeleteFunc(Store(filepath.Join(e.Dir, "..", "..")).Entries(), func(o Entry) bool {
-		sameGroup := o.Time() == e.Time() && o.Test.Seed == e.Test.Seed
-		return o.Results == nil || !sameGroup || o.Test.Heading() == e.Test.Heading()
-	})
-	related = append(related, e)
-	slices.SortFunc(related, func(a, b Entry) int { return cmp.Compare(a.Test.Heading(), b.Test.Heading()) })
-	for _, o := range related {
-		logs, _ := fs.Glob(os.DirFS(o.Dir), "*/"+logFile) // Glob fails only for a malformed pattern.
-		pictures, _ := fs.Glob(os.DirFS(o.Dir), visualizationFile("*"))
-		errs = append(errs, writePage(o.Dir, ReportFile, struct {
-			Entry
-			Related              []Entry
-			Table, CellFlags     [][]string
-			Logs, Visualizations []string
-		}{o, related, Compare(related), CellFlags(related), logs, pictures}))
+	for _, o := range append(e.related(), e) {
+		errs = append(errs, writeIndex(o))
 	}
 	return errors.Join(errs...)
+}
+
+// writeIndex writes the main page of a checked test.
+func writeIndex(e Entry) error {
+	page := struct {
+		Entry
+		Related              []Entry
+		Table, CellFlags     [][]string
+		Logs, Visualizations []string
+	}{Entry: e, Related: e.related()}
+
+	// Glob fails only for a malformed pattern.
+	page.Logs, _ = fs.Glob(os.DirFS(e.Dir), "*/"+logFile)
+	page.Visualizations, _ = fs.Glob(os.DirFS(e.Dir), visualizationFile("*[^0-9]", 0))
+
+	page.CellFlags = CellFlags([]Entry{e})
+	if e.complete() {
+		group := append(slices.Clone(page.Related), e)
+		slices.SortFunc(group, func(a, b Entry) int { return cmp.Compare(a.Test.Heading(), b.Test.Heading()) })
+		page.Table = Compare(group)
+		page.CellFlags = CellFlags(group)
+	}
+	return writePage(e.Dir, ReportFile, page)
 }
 
 // plots returns SVG plots of the latency and the rate of operations, with one series for each
@@ -125,71 +134,4 @@ func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 	}
 	return measure.Course("Latency", end.Seconds(), measure.Axis{Label: "milliseconds", Logarithmic: true}, latencies, bands),
 		measure.Course("Rate", end.Seconds(), measure.Axis{Label: "operations per second"}, rates, bands)
-}
-
-// A scene is a section of the HTML timeline. Its rows are events in chronological order, and each
-// column holds operations that do not overlap.
-type scene struct {
-	ID, Title string
-	Boxes     []box
-}
-
-type box struct {
-	*history.Op
-	Column, From, To int
-	Marked           bool
-}
-
-// scenes returns the sections of the timeline page: one for each anomaly, one for the start of the
-// test, and one for the start of each fault.
-func scenes(r *Results, ops []*history.Op) (all []scene) {
-	left := timelineOps
-	// Omit client sessions. They all begin just before a fault, and would crowd out the other
-	// operations around it.
-	ops = history.Filter(ops, func(op *history.Op) bool { return op.F != workload.OpSession })
-	add := func(id, title string, before, after int, marked ...int) {
-		if left <= 0 {
-			return
-		}
-		var shown []*history.Op
-		for _, index := range marked {
-			at, _ := slices.BinarySearchFunc(ops, index, func(op *history.Op, index int) int { return op.Index - index })
-			shown = append(shown, ops[max(at-before, 0):min(at+after+1, len(ops))]...)
-		}
-		slices.SortFunc(shown, func(a, b *history.Op) int { return a.Index - b.Index })
-		shown = slices.DeleteFunc(slices.Compact(shown), func(op *history.Op) bool {
-			return op.Process != history.Nemesis && !fromWorkload(op) && !slices.Contains(marked, op.Index)
-		})
-		left -= len(shown)
-		all = append(all, scene{id, title, boxes(shown, marked)})
-	}
-	for _, c := range r.Checkers {
-		for i, a := range c.Anomalies {
-			add(fmt.Sprintf("%s-%d", c.Checker, i), fmt.Sprintf("%s, %s: %s", c.Checker, a.Kind, a.Description),
-				timelineBefore, timelineBefore, a.Ops...)
-		}
-	}
-	add("start", "Start of the test", 0, timelineAfter, 0)
-	for i, f := range r.Faults {
-		add(fmt.Sprintf("fault-%d", i), fmt.Sprintf("%.1f s: %s", f.Begin.Seconds(), f.Fault), timelineBefore, timelineAfter, f.Index)
-	}
-	return all
-}
-
-func boxes(ops []*history.Op, marked []int) (all []box) {
-	var times, free []time.Duration // free holds the time from which each column is unused.
-	for _, op := range ops {
-		times = append(times, op.Begin, op.End)
-	}
-	slices.Sort(times)
-	row := func(t time.Duration) int { i, _ := slices.BinarySearch(times, t); return i + 1 }
-	for _, op := range ops {
-		column := slices.IndexFunc(free, func(t time.Duration) bool { return t < op.Begin })
-		if column < 0 {
-			column, free = len(free), append(free, 0)
-		}
-		free[column] = op.End
-		all = append(all, box{op, column + 1, row(op.Begin), row(op.End) + 1, slices.Contains(marked, op.Index)})
-	}
-	return all
 }

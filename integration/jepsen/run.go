@@ -167,6 +167,9 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 
 // awaitRecovery reports whether every member serves reads again after a fault has been healed.
 func (r *run) awaitRecovery(ctx context.Context, fault string) bool {
+	if ctx.Err() != nil {
+		return false // A member that the fault has stopped may still be down, which is no crash.
+	}
 	r.expectedDown = nil
 	r.recordCrashes()
 	return r.record(opRead, fault, func(v *history.Value) (err error) {
@@ -231,8 +234,14 @@ func (r *recorder) recordValue(name string, value history.Value, do func(*histor
 		op.Value = v
 		return history.OK
 	})
+
+	// Print the times that the report shows: a fault lasts from the start of its injection to the end of its healing.
+	at := op.End
+	if name == opStart {
+		at = op.Begin
+	}
 	if name == opStart || name == opEffect || name == opHeal || op.Type != history.OK {
-		fmt.Fprintf(r.log, "%7.1f s  %s\n", r.history.Now().Seconds(), &op)
+		fmt.Fprintf(r.log, "%7.1f s  %s\n", at.Seconds(), &op)
 	}
 	return op.Type == history.OK
 }
@@ -263,6 +272,6 @@ func (r *run) recordCrashes() {
 			}
 			return history.OK
 		})
-		fmt.Fprintf(r.log, "%7.1f s  %s exited unexpectedly and was restarted\n", r.history.Now().Seconds(), m.Name)
+		fmt.Fprintf(r.log, "%7.1f s  %s exited unexpectedly and was restarted\n", op.Begin.Seconds(), m.Name)
 	}
 }

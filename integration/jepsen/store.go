@@ -18,6 +18,8 @@ import (
 // member.
 const (
 	testFile    = "test.json"
+	asRunFile   = "test-as-run.json" // a copy of testFile, which users edit for a replay
+	groupFile   = "group.json"       // see Relate
 	historyFile = "history.jsonl"
 	resultsFile = "results.json"
 	orderFile   = "order.json"
@@ -29,7 +31,7 @@ const (
 )
 
 // A Store is the path of a directory that holds each test in a subdirectory <name>/<time>. Tests
-// that one command ran with the same schedule have the same time.
+// that one command ran with the same schedule have the same time, unless it was resumed.
 type Store string
 
 // Create creates the directory of a test, writes the test's description to it, and returns its
@@ -45,7 +47,7 @@ func (s Store) Create(t *Test, at time.Time) (dir string, err error) {
 	// The link is optional. Another command may have created it, or the file system may not support
 	// links.
 	_ = os.Symlink(within, link)
-	return dir, WriteJSON(filepath.Join(dir, testFile), t)
+	return dir, errors.Join(WriteJSON(filepath.Join(dir, asRunFile), t), WriteJSON(filepath.Join(dir, testFile), t))
 }
 
 // An Entry is a test in a store. Results is nil if the test has not been checked.
@@ -61,7 +63,7 @@ func (s Store) Entries() (entries []Entry) {
 	for _, file := range files {
 		e := Entry{Dir: filepath.Join(string(s), filepath.Dir(file)), Results: new(Results)}
 		var err error
-		if e.Test, err = ReadTest(e.Dir); err != nil {
+		if e.Test, err = readTestAsRun(e.Dir); err != nil {
 			continue
 		}
 		if ReadJSON(filepath.Join(e.Dir, resultsFile), e.Results) != nil {
@@ -76,11 +78,44 @@ func (s Store) Entries() (entries []Entry) {
 // Time returns the start time of the test, which is the name of its directory.
 func (e Entry) Time() string { return filepath.Base(e.Dir) }
 
+// Path returns the path of the test's directory within its store, with a slash as the separator.
+func (e Entry) Path() string { return filepath.Base(filepath.Dir(e.Dir)) + "/" + e.Time() }
+
+func (e Entry) complete() bool { return e.Results != nil && e.Results.Complete }
+
+// Relate makes the reports of checked tests compare them with each other, although their times
+// may differ. The tests must have the same seed, and be in the same store.
+func Relate(group []Entry) error {
+	var paths []string
+	for _, e := range group {
+		paths = append(paths, e.Path())
+	}
+
+	var errs []error
+	for _, e := range group {
+		errs = append(errs, WriteJSON(filepath.Join(e.Dir, groupFile), paths), writeIndex(e))
+	}
+	return errors.Join(errs...)
+}
+
+// related returns the other complete tests of e's group.
+func (e Entry) related() []Entry {
+	var paths []string
+	explicit := ReadJSON(filepath.Join(e.Dir, groupFile), &paths) == nil
+	return slices.DeleteFunc(Store(filepath.Join(e.Dir, "..", "..")).Entries(), func(o Entry) bool {
+		inGroup := o.Time() == e.Time() && o.Test.Seed == e.Test.Seed
+		if explicit {
+			inGroup = slices.Contains(paths, o.Path())
+		}
+		return !inGroup || !o.complete() || o.Test.Heading() == e.Test.Heading()
+	})
+}
+
 // FindCompleted returns the newest entry that ran the same test with the same binaries to
 // completion.
 func (s Store) FindCompleted(t *Test) (Entry, bool) {
 	for _, e := range s.Entries() {
-		if e.Results != nil && e.Results.Complete && e.Test.sameAs(t) {
+		if e.complete() && e.Test.sameAs(t) {
 			return e, true
 		}
 	}
@@ -106,13 +141,24 @@ func (t *Test) hasBinariesOf(o *Test) bool {
 }
 
 // ReadTest reads and validates the description of the test in dir.
-func ReadTest(dir string) (*Test, error) {
+func ReadTest(dir string) (*Test, error) { return readTest(filepath.Join(dir, testFile)) }
+
+// readTestAsRun is like ReadTest, but ignores edits, so that it describes the history in dir.
+func readTestAsRun(dir string) (*Test, error) {
+	t, err := readTest(filepath.Join(dir, asRunFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return ReadTest(dir)
+	}
+	return t, err
+}
+
+func readTest(path string) (*Test, error) {
 	t := new(Test)
-	if err := ReadJSON(filepath.Join(dir, testFile), t); err != nil {
+	if err := ReadJSON(path, t); err != nil {
 		return nil, fmt.Errorf("%w: specify the directory of one test, such as store/%s", err, latest)
 	}
 	if err := t.Validate(); err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, testFile), err)
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return t, nil
 }

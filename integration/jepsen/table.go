@@ -222,13 +222,17 @@ func worstVerdict(all []*Results) string {
 }
 
 // gaps formats the longest write gap of a fault. If the fault was injected more than once, it adds
-// the count and the median.
+// the count and the median. It says so if an injection had no effect, or no end.
 func gaps(all []*Results, fault string) string {
 	var v measure.Values
+	note := ""
 	for _, r := range all {
 		for _, f := range r.Faults {
 			if f.Fault == fault {
 				v = append(v, measure.Millis(f.Gap))
+				if !f.Done {
+					note = ", not completed"
+				}
 			}
 		}
 	}
@@ -236,9 +240,9 @@ func gaps(all []*Results, fault string) string {
 	case 0:
 		return ""
 	case 1:
-		return fmt.Sprintf("%.0f", v[0])
+		return fmt.Sprintf("%.0f%s", v[0], note)
 	}
-	return fmt.Sprintf("%.0f (median of %d: %.0f)", v.Stat("max"), len(v), v.Stat("p50"))
+	return fmt.Sprintf("%.0f (median of %d: %.0f)%s", v.Stat("max"), len(v), v.Stat("p50"), note)
 }
 
 func millis(d time.Duration) string { return fmt.Sprintf("%.0f", measure.Millis(d)) }
@@ -264,7 +268,7 @@ func WriteResults(out io.Writer, checkers ...workload.Result) {
 			if len(a.Ops) == 0 {
 				fmt.Fprintf(out, "      %s: %s\n", a.Kind, a.Description)
 			} else if !slices.ContainsFunc(c.Anomalies[:i], func(b workload.Anomaly) bool { return a.Kind == b.Kind }) {
-				fmt.Fprintf(out, "      %s (%d×): %s; operations %v\n", a.Kind, c.Counts[a.Kind], a.Description, a.Ops)
+				fmt.Fprintf(out, "      %s (%d×): %s\n", a.Kind, c.Counts[a.Kind], a.Description)
 			}
 		}
 	}

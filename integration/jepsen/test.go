@@ -74,6 +74,17 @@ func NewBinary(path string) (Binary, error) {
 	return Binary{Path: path, SHA256: sum}, err
 }
 
+// CheckBinaries returns an error if a server's binary is no longer the one that the test names.
+func (t *Test) CheckBinaries() error {
+	for _, transport := range t.Transports() {
+		was := t.Binaries[transport]
+		if now, err := NewBinary(was.Path); err != nil || now != was {
+			return fmt.Errorf("%s has changed during the test, so the results belong to no one build: run it again", was.Path)
+		}
+	}
+	return nil
+}
+
 // Transports returns the transports whose binaries the test runs. The swap nemesis needs both,
 // because it restarts members with the other binary.
 func (t *Test) Transports() []string {

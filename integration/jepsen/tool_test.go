@@ -187,7 +187,7 @@ func TestAssertFlagFailsOnlyWithUnnecessaryElections(t *testing.T) {
 	if out := u.jepsen(1, args+" --parallel --dv restless"); !strings.Contains(out, "needless-terms: partition") {
 		t.Error(out)
 	}
-	if out := u.jepsen(0, args); !strings.Contains(out, "in 1 faults: 0 lost sessions") || len(u.entries()) != 3 {
+	if out := u.jepsen(0, args); !strings.Contains(out, "in 1 fault: 0 lost sessions") || len(u.entries()) != 3 {
 		t.Errorf("the store has %d tests, want 3:\n%s", len(u.entries()), out)
 	}
 }

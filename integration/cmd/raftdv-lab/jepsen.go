@@ -399,6 +399,11 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 			}
 			done = append(done, more...)
 		}
+		if o.resume {
+			if err := jepsen.Relate(done); err != nil {
+				return err
+			}
+		}
 		if entries = append(entries, done...); o.assert {
 			dv := slices.IndexFunc(group, func(t *jepsen.Test) bool { return t.Transport == jepsen.DV })
 			asserted = append(asserted, jepsen.Assert(group[dv], done[dv].Results, done[1-dv].Results))
@@ -474,6 +479,9 @@ func (o *jepsenOptions) runBatch(
 	}
 	for i, e := range entries {
 		if e.Results == nil {
+			if err := tests[i].CheckBinaries(); err != nil {
+				return nil, err
+			}
 			if entries[i], err = jepsen.Check(ctx, e.Dir, limits); err != nil {
 				return nil, err
 			}
@@ -509,6 +517,9 @@ func (w *lineWriter) Write(b []byte) (int, error) {
 
 func writeEntry(out io.Writer, e jepsen.Entry) {
 	jepsen.WriteResults(out, e.Results.Checkers...)
+	if !e.Results.Complete {
+		fmt.Fprintln(out, "The results are incomplete: the test was interrupted, or its history exceeds the check's limits.")
+	}
 	fmt.Fprintf(out, "%s: %s\n\n", e.Results.Verdict, filepath.Join(e.Dir, jepsen.ReportFile))
 }
 

@@ -35,21 +35,22 @@ func NewWriter(out io.Writer) *Writer { return &Writer{begin: time.Now(), out: j
 func (w *Writer) Now() time.Duration { return time.Since(w.begin) }
 
 // Do writes the invocation of op, calls do, and then writes the completion with the type that do
-// returns. The function do may modify op to record the result.
+// returns. The function do may modify op to record the result. Do sets op.Begin and op.End.
 func (w *Writer) Do(op *Op, do func() Type) {
 	op.Type = Invoke
-	w.write(op)
+	op.Begin = w.write(op)
 	op.Type = do()
-	w.write(op)
+	op.End = w.write(op)
 }
 
-func (w *Writer) write(op *Op) {
+func (w *Writer) write(op *Op) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	e := event{w.Now(), *op}
 	e.Index = w.events
 	w.events++
 	w.err = cmp.Or(w.err, w.out.Encode(&e))
+	return e.Time
 }
 
 // Err returns the first write error, if any.
@@ -58,6 +59,9 @@ func (w *Writer) Err() error {
 	defer w.mu.Unlock()
 	return w.err
 }
+
+// Unfinished is the error of an operation whose completion is missing from the history.
+const Unfinished = "the history ends before the response"
 
 // Read parses a history and returns its operations in order of invocation. An operation without a
 // completion gets the type Info. A partial last line, which a killed writer leaves behind, is
@@ -90,7 +94,7 @@ func Read(in io.Reader) ([]*Op, error) {
 		return nil, fmt.Errorf("line %d: %w", lines, err)
 	}
 	for _, op := range open {
-		op.Type, op.End, op.Error = Info, last, "the history ends before the response"
+		op.Type, op.End, op.Error = Info, last, Unfinished
 	}
 	return ops, nil
 }

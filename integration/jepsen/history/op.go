@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/dustin/go-humanize/english"
 )
 
 // Type distinguishes the invocation of an operation from the three ways in which it can complete.
@@ -174,10 +175,17 @@ func (o *Op) String() string {
 	if v.If != nil {
 		add(true, "if k%d has revision %d:", v.If.Key, v.If.ModRevision)
 	}
-	add(v.Steps != nil, "%v", v.Steps)
+	add(o.readNothing(), "empty")
+	for _, s := range v.Steps {
+		if performed := o.Type == OK && v.Else == nil; performed || s.Put != 0 {
+			add(true, "%v", s)
+		} else {
+			add(true, "k%d=?", s.Key)
+		}
+	}
 	add(v.Else != nil, "else: %v", v.Else)
 	add(v.From != 0, "from %d", v.From)
-	add(v.Events != nil, "(%d events)", len(v.Events))
+	add(v.Events != nil, "(%s)", english.Plural(len(v.Events), "event", ""))
 	add(v.Compacted != 0, "compacted at %d", v.Compacted)
 	add(v.TTL != 0, "for %d s", v.TTL)
 	add(v.Revision != 0, "@%d", v.Revision)
@@ -188,9 +196,17 @@ func (o *Op) String() string {
 	return strings.TrimSpace(strings.Join(words, " "))
 }
 
+// readNothing reports whether o is a read that found no key. The nemesis and the clients that
+// measure availability do not record what they read.
+func (o *Op) readNothing() bool {
+	v := &o.Value
+	recorded := o.F == "read" && o.Type == OK && o.Process != Nemesis && o.Workload != "availability"
+	return recorded && v.Value == 0 && v.List == nil && v.Steps == nil && v.Events == nil
+}
+
 // String formats the step for reports.
 func (s Step) String() string {
-	key := "k" + strconv.Itoa(s.Key)
+	key := fmt.Sprintf("k%d", s.Key)
 	switch {
 	case s.Put != 0 && s.List != nil:
 		return fmt.Sprintf("%s=%s+%d", key, FormatList(s.List), s.Put)
@@ -198,6 +214,8 @@ func (s Step) String() string {
 		return fmt.Sprintf("%s←%d", key, s.Put)
 	case s.List != nil:
 		return key + "=" + FormatList(s.List)
+	case s.Value == 0:
+		return key + "=empty"
 	}
 	return fmt.Sprintf("%s=%d", key, s.Value)
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
@@ -91,7 +93,7 @@ func checkLists(ctx context.Context, ops []*history.Op, r *Result) {
 			}
 		}
 	}
-	r.Note = fmt.Sprintf("%d dependencies", edges)
+	r.Note = english.Plural(edges, "dependency", "")
 }
 
 // A graph holds the dependencies between the transactions that are known to have taken effect.
@@ -143,7 +145,8 @@ func (g *graph) addList(ops []*history.Op, key int) {
 	longest := slices.MaxFunc(all, func(a, b version) int { return len(a.list) - len(b.list) })
 	for i, element := range longest.list {
 		if slices.Contains(longest.list[:i], element) {
-			g.AddAnomaly("duplicate", of(longest.op), "element %d appears twice in k%d", element, key)
+			g.AddAnomaly("duplicate", of(writers[element], longest.op),
+				"operation %d found the element %d twice in k%d, although no element is appended twice", longest.op.Index, element, key)
 			return
 		}
 		if !g.checkWritten(element, writers[element], longest.op) {
@@ -151,11 +154,13 @@ func (g *graph) addList(ops []*history.Op, key int) {
 		}
 	}
 	for _, v := range all {
-		if !slices.Equal(v.list, longest.list[:len(v.list)]) {
-			g.AddAnomaly("incompatible-order", of(v.op, longest.op),
-				"k%d was read as both %s and %s, so an append was lost", key, history.FormatList(v.list),
-				history.FormatList(longest.list[:len(v.list)]))
-			return
+		for i, element := range v.list {
+			if other := longest.list[i]; element != other {
+				g.AddAnomaly("incompatible-order", of(writers[element], writers[other], v.op, longest.op),
+					"position %d of k%d holds %d for operation %d, but %d for operation %d, so an append was lost or reordered",
+					i+1, key, element, v.op.Index, other, longest.op.Index)
+				return
+			}
 		}
 		g.order[v.op] = serialOrder(v.op)
 		if n := len(v.list); n > 0 && writers[v.list[n-1]].Type == history.Info {
@@ -200,11 +205,11 @@ func (g *graph) reportCycle(back edge) {
 		cycle, name = append(cycle, edge{"revision", back.key, back.to, back.from}), "-revision"
 	}
 	kinds, ops := map[string]int{}, []*history.Op{}
-	var text strings.Builder
+	var reasons []string
 	for _, e := range cycle {
 		kinds[e.kind]++
 		ops = append(ops, e.from)
-		fmt.Fprintf(&text, "%d –%s(k%d)→ ", e.from.Index, e.kind, e.key)
+		reasons = append(reasons, fmt.Sprintf("%d precedes %d, because %s", e.from.Index, e.to.Index, g.reason(e)))
 	}
 	switch {
 	case kinds["rw"] > 1:
@@ -216,7 +221,24 @@ func (g *graph) reportCycle(back edge) {
 	default:
 		name = "G0" + name
 	}
-	g.AddAnomaly(name, ops, "dependency cycle, in which each transaction must precede the next: %s%d", &text, back.from.Index)
+	g.AddAnomaly(name, ops, "no order of these operations is possible: %s", strings.Join(reasons, "; "))
+}
+
+// reason says why e.from must precede e.to.
+func (g *graph) reason(e edge) string {
+	element := func(op *history.Op) int {
+		i := slices.IndexFunc(op.Value.Steps, func(s history.Step) bool { return s.Key == e.key && s.Put != 0 })
+		return op.Value.Steps[i].Put
+	}
+	switch e.kind {
+	case "ww":
+		return fmt.Sprintf("its element %d comes before the other's element %d in k%d", element(e.from), element(e.to), e.key)
+	case "wr":
+		return fmt.Sprintf("it appended %d to k%d, which the other read", element(e.from), e.key)
+	case "rw":
+		return fmt.Sprintf("it read k%d without the element %d, which the other appended", e.key, element(e.to))
+	}
+	return fmt.Sprintf("it took effect at revision %d, and the other at revision %d", g.order[e.from]/2, g.order[e.to]/2)
 }
 
 // path returns a shortest path between two transactions, or nil if there is none.

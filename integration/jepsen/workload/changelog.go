@@ -97,7 +97,8 @@ func checkChangeLogs(_ context.Context, ops []*history.Op, r *Result) {
 	for _, log := range logs {
 		checkChangeLog(log, ops, r)
 		if first := logs[0]; !slices.Equal(first.Value.Events, log.Value.Events) {
-			r.AddAnomaly("diverged", of(first, log), "%s and %s have different change logs", first.Member, log.Member)
+			r.AddAnomaly("diverged", of(first, log), "operations %d and %d read different change logs from %s and %s",
+				first.Index, log.Index, first.Member, log.Member)
 		}
 		r.Note = fmt.Sprintf("%d changes on %d members", len(log.Value.Events), len(logs))
 	}
@@ -118,8 +119,8 @@ func checkChangeLog(log *history.Op, ops []*history.Op, r *Result) {
 			requested[e]++
 			if e.Revision = op.Value.Revision; acknowledged && !applied[e] {
 				r.AddAnomaly("lost", of(op, log),
-					"%s acknowledged a write to %s at revision %d, which is missing on %s", op.Member, e.Key,
-					e.Revision, log.Member)
+					"operation %d wrote %s at revision %d, which operation %d did not find on %s",
+					op.Index, e.Key, e.Revision, log.Index, log.Member)
 			}
 		}
 	}
@@ -127,8 +128,8 @@ func checkChangeLog(log *history.Op, ops []*history.Op, r *Result) {
 		change := history.Event{Key: e.Key, Value: e.Value}
 		if requested[change]--; requested[change] < 0 {
 			r.AddAnomaly("phantom", of(log),
-				"%s has %s=%d at revision %d, which was never requested, was rejected, or was applied before",
-				log.Member, e.Key, e.Value, e.Revision)
+				"operation %d found %s=%d at revision %d on %s, which was never requested, was rejected, or was applied before",
+				log.Index, e.Key, e.Value, e.Revision, log.Member)
 		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
@@ -54,21 +56,21 @@ type Result struct {
 	// Counts holds the number of anomalies of each kind.
 	Counts    map[string]int `json:"counts,omitempty"`
 	Anomalies []Anomaly      `json:"anomalies,omitempty"`
-	// Visualization is porcupine's HTML page for the first key whose operations are not
-	// linearizable. If all are linearizable, it shows the key with the most operations of unknown
-	// outcome.
-	Visualization []byte `json:"-"`
+	// Visualizations holds porcupine's HTML page for the key of each anomaly, if the checker uses
+	// porcupine. Without anomalies, it shows the key with the most operations of unknown outcome.
+	Visualizations [][]byte `json:"-"`
 }
 
 // An Anomaly is a violation of a guarantee.
 type Anomaly struct {
-	Kind        string `json:"kind"`
+	Kind string `json:"kind"`
+	// Description says why the operations contradict each other, and calls them by their indexes.
 	Description string `json:"description"`
-	// Ops holds the history indexes of the operations that demonstrate the anomaly.
+	// Ops holds the history indexes of those operations, in ascending order.
 	Ops []int `json:"ops"`
 }
 
-// AddAnomaly records an anomaly and makes the verdict Invalid.
+// AddAnomaly records an anomaly and makes the verdict Invalid. It ignores nil and repeated operations.
 func (r *Result) AddAnomaly(kind string, ops []*history.Op, format string, args ...any) {
 	if r.Counts == nil {
 		r.Counts = map[string]int{}
@@ -79,8 +81,11 @@ func (r *Result) AddAnomaly(kind string, ops []*history.Op, format string, args 
 	}
 	a := Anomaly{Kind: kind, Description: fmt.Sprintf(format, args...)}
 	for _, op := range ops {
-		a.Ops = append(a.Ops, op.Index)
+		if op != nil && !slices.Contains(a.Ops, op.Index) {
+			a.Ops = append(a.Ops, op.Index)
+		}
 	}
+	slices.Sort(a.Ops)
 	r.Anomalies = append(r.Anomalies, a)
 }
 
@@ -164,16 +169,36 @@ func checkRevisions(_ context.Context, ops []*history.Op, r *Result) {
 		}
 		revision := op.Value.Revision
 		if latest != nil && serialOrder(op) < serialOrder(latest) {
-			r.AddAnomaly("stale", of(latest, op), "%s responded with revision %d, %v after %s had responded with revision %d",
-				op.Member, revision, (op.Begin - latest.End).Round(time.Microsecond), latest.Member, latest.Value.Revision)
+			r.AddAnomaly("stale", of(latest, op), "%s", explainStaleRevision(op, latest))
 		}
 		if other := writers[revision]; op.Value.Wrote && other != nil {
-			r.AddAnomaly("shared-revision", of(other, op), "two writes were acknowledged with revision %d", revision)
+			r.AddAnomaly("shared-revision", of(other, op), "%s", explainSharedRevision(other, op, revision))
 		} else if op.Value.Wrote {
 			writers[revision] = op
 		}
 	}
-	r.Note = fmt.Sprintf("%d responses", len(ops))
+	r.Note = english.Plural(len(ops), "response", "")
+}
+
+func explainStaleRevision(stale, newer *history.Op) string {
+	did := func(op *history.Op) string {
+		if op.Value.Wrote {
+			return fmt.Sprintf("created revision %d", op.Value.Revision)
+		}
+		return fmt.Sprintf("read revision %d", op.Value.Revision)
+	}
+	return explainLate(stale, newer, did)
+}
+
+// explainLate says that stale began after newer had ended. The function did describes their results.
+func explainLate(stale, newer *history.Op, did func(*history.Op) string) string {
+	return fmt.Sprintf("operation %d %s through %s, although it began %v after the end of operation %d, which %s through %s",
+		stale.Index, did(stale), stale.Member, (stale.Begin - newer.End).Round(time.Microsecond),
+		newer.Index, did(newer), newer.Member)
+}
+
+func explainSharedRevision(a, b *history.Op, revision int64) string {
+	return fmt.Sprintf("operations %d and %d both created revision %d", a.Index, b.Index, revision)
 }
 
 // serialOrder returns the position of an OK operation in the serial order. The write that creates a
@@ -204,15 +229,25 @@ func byKey(ops []*history.Op) (parts [][]*history.Op) {
 // checkWritten reports whether writer, which may be nil, can be the source of a value that reader
 // saw. If not, it records an anomaly.
 func (r *Result) checkWritten(value int, writer, reader *history.Op) bool {
+	kind, why := explainUnwritten(value, writer, reader)
+	if kind != "" {
+		r.AddAnomaly(kind, of(writer, reader), "%s", why)
+	}
+	return kind == ""
+}
+
+// explainUnwritten returns the kind and the description of an anomaly if writer, which may be nil,
+// cannot be the source of a value that reader saw. Otherwise it returns empty strings.
+func explainUnwritten(value int, writer, reader *history.Op) (kind, why string) {
 	switch {
 	case writer == nil:
-		r.AddAnomaly("garbage", of(reader), "value %d was read but never written to that key", value)
+		kind, why = "garbage", "no operation wrote it to that key"
 	case writer.Type == history.Fail:
-		r.AddAnomaly("aborted-read", of(writer, reader), "value %d was read although its write had failed", value)
-	case writer.Begin > reader.End:
-		r.AddAnomaly("future-read", of(reader, writer), "value %d was read before it was written", value)
+		kind, why = "aborted-read", fmt.Sprintf("its write, operation %d, failed", writer.Index)
+	case writer.Begin > reader.Latest():
+		kind, why = "future-read", fmt.Sprintf("it ended before operation %d began to write it", writer.Index)
 	default:
-		return true
+		return "", ""
 	}
-	return false
+	return kind, fmt.Sprintf("operation %d saw the value %d, although %s", reader.Index, value, why)
 }

@@ -155,7 +155,7 @@ func TestCheckersClassifyHandWrittenHistoriesCorrectly(t *testing.T) {
 		if got := strings.Join(slices.Sorted(maps.Keys(r.Counts)), " "); got != c.want || (r.Verdict == Valid) != (c.want == "") {
 			t.Errorf("%s: verdict %v with anomalies %q, want %q: %+v", c.name, r.Verdict, got, c.want, r)
 		}
-		if c.name == "a key expires late" && !strings.Contains(r.Note, "1 were overdue by more than 1s, and the latest by 6.9s") {
+		if c.name == "a key expires late" && !strings.Contains(r.Note, "1 overdue by more than 1s, and the latest by 6.9s") {
 			t.Errorf("%s: %s", c.name, r.Note)
 		}
 	}
@@ -199,12 +199,11 @@ func TestDrawingEscapesNameOfMember(t *testing.T) {
 	write := at(0, ok, "write", value{Value: 1})
 	write.Member = "<img src onerror=alert(1)>"
 	l := linearizabilityChecker{Result: new(Result)}
-	l.check(t.Context(), of(write), registerModel)
-	l.draw()
+	l.check(t.Context(), of(write), registerModel, nil)
 
 	// The page decodes this JSON, and inserts the result as HTML.
 	const want = `"Metadata":"\u0026lt;img src onerror=alert(1)\u0026gt;"`
-	if !strings.Contains(string(l.Visualization), want) {
+	if !strings.Contains(string(l.Visualizations[0]), want) {
 		t.Errorf("the page lacks %s", want)
 	}
 }
@@ -212,11 +211,11 @@ func TestDrawingEscapesNameOfMember(t *testing.T) {
 func TestCheckedKeyIsDrawnAfterTheTimeLimit(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	l := linearizabilityChecker{Result: new(Result)}
-	l.check(ctx, of(at(0, ok, "write", value{Value: 1})), registerModel)
+	l.check(ctx, of(at(0, ok, "write", value{Value: 1})), registerModel, nil)
 
 	cancel()
-	l.draw()
-	if l.Visualization == nil {
-		t.Error("the key was not drawn")
+	l.check(ctx, of(at(0, info, "write", value{Value: 1})), registerModel, nil)
+	if len(l.Visualizations) != 1 || l.Verdict != Valid {
+		t.Errorf("got the verdict %v and %d visualizations, want the first key's", l.Verdict, len(l.Visualizations))
 	}
 }

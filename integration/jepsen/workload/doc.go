@@ -1,6 +1,7 @@
 // Package workload contains the client workloads of a Jepsen test, and the checkers that decide
 // whether etcd's responses are consistent. Each workload is defined in one file together with its
-// checker. Workloads use disjoint keys, so any combination of them can run on one cluster.
+// checker. Porcupine does not say why it rejects a history, so the files *_explain.go do.
+// Workloads use disjoint keys, so any combination of them can run on one cluster.
 //
 // A [Load] runs workloads and writes a history. [Check] analyzes a history and does not need a
 // cluster.

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -173,8 +175,8 @@ func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 	}
 
 	// A lease that never expired can be overdue too.
-	r.Note = fmt.Sprintf("%d leases expired; %d were overdue by more than %v, and the latest by %v",
-		expired, late, lateThreshold, latest.Round(time.Millisecond))
+	r.Note = fmt.Sprintf("%s expired; %d overdue by more than %v, and the latest by %v",
+		english.Plural(expired, "lease", ""), late, lateThreshold, latest.Round(time.Millisecond))
 	if expired == 0 {
 		r.MarkUnknown("no lease expiry was observed: increase --time-limit, or the scenario's duration")
 	}
@@ -217,11 +219,15 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 		}
 	}
 	if gone != nil && gone.End < promised(longest) {
-		r.AddAnomaly("early", of(longest, gone), "the key of lease #%d expired %v early (invariant L2)",
-			grant.Value.Key, (promised(longest) - gone.End).Round(time.Millisecond))
+		r.AddAnomaly("early", of(longest, gone),
+			"operation %d found the key of lease #%d gone %v before the end of the %v that operation %d had promised (invariant L2)",
+			gone.Index, grant.Value.Key, (promised(longest) - gone.End).Round(time.Microsecond),
+			promised(longest)-longest.Begin, longest.Index)
 	}
 	if gone != nil && there != nil && there.Begin > gone.End {
-		r.AddAnomaly("revived", of(gone, there), "the key of lease #%d reappeared after it had expired", grant.Value.Key)
+		r.AddAnomaly("revived", of(gone, there),
+			"operation %d found the key of lease #%d, although it began after operation %d had found it gone",
+			there.Index, grant.Value.Key, gone.Index)
 	}
 	if there != nil {
 		overdue = there.Begin - tried - time.Duration(grant.Value.TTL)*time.Second

@@ -12,21 +12,23 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
+const notLinearizable = "not-linearizable"
+
 // A linearizabilityChecker uses porcupine to search for an order of each key's operations that a
 // model accepts.
 type linearizabilityChecker struct {
 	*Result
-	// These fields describe the key that will be visualized. A key has a higher score if more of
-	// its operations have an unknown outcome.
-	model porcupine.Model
-	info  porcupine.LinearizationInfo
+	// score is higher the more operations of unknown outcome the visualized key has.
 	score int
 }
 
+// An explanation returns operations that contradict each other, and a sentence that says why.
+type explanation func() (ops []*history.Op, why string)
+
 // check verifies that the operations on one key are linearizable. Each operation must have
 // succeeded, or have timed out (Info) and be known to have taken effect. The model receives the
-// *history.Op as its input.
-func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, model porcupine.Model) {
+// *history.Op as its input. check calls explain only if the model rejects the operations.
+func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, model porcupine.Model, explain explanation) {
 	model.DescribeOperation = func(in, _ any) string { return in.(*history.Op).String() }
 	// Porcupine inserts the metadata into its page as HTML, and the operation as text.
 	model.DescribeOperationMetadata = func(member any) string { return html.EscapeString(member.(string)) }
@@ -42,15 +44,25 @@ func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, m
 		calls[i] = porcupine.Operation{ClientId: row, Input: op, Call: int64(op.Begin), Return: int64(op.Latest()), Metadata: op.Member}
 	}
 	result, info := porcupine.CheckOperationsVerbose(cancelable(ctx, model), calls, 0)
-	if ctx.Err() != nil || l.Verdict == Invalid && result == porcupine.Ok {
-		return
+	draw := func() []byte {
+		var page bytes.Buffer
+		_ = porcupine.Visualize(model, info, &page) // It fails only on a write error.
+		return page.Bytes()
 	}
-	if l.Verdict != Invalid && (result != porcupine.Ok || score > l.score) {
-		l.model, l.info, l.score = model, info, score
-	}
-	if result != porcupine.Ok {
-		op := firstUnordered(ops, info)
-		l.AddAnomaly("not-linearizable", of(op), "no linearization of the operations on #%d explains %s", op.Value.Key, op)
+
+	switch {
+	case ctx.Err() != nil:
+	case result == porcupine.Ok:
+		if l.Verdict != Invalid && score > l.score {
+			l.score = score
+			l.Visualizations = [][]byte{draw()}
+		}
+	case len(l.Anomalies) == maxAnomalies:
+		l.Counts[notLinearizable]++
+	default:
+		l.Visualizations = append(l.Visualizations[:len(l.Anomalies)], draw())
+		contradicting, why := explain()
+		l.AddAnomaly(notLinearizable, contradicting, "on #%d, %s", ops[0].Value.Key, why)
 	}
 }
 
@@ -65,29 +77,4 @@ func cancelable(ctx context.Context, model porcupine.Model) porcupine.Model {
 		return step(state, in, out)
 	}
 	return model
-}
-
-// firstUnordered returns the earliest-completing operation that the longest partial linearization
-// omits.
-func firstUnordered(ops []*history.Op, info porcupine.LinearizationInfo) (first *history.Op) {
-	var longest []int
-	for _, order := range slices.Concat(info.PartialLinearizations()...) {
-		if len(order) > len(longest) {
-			longest = order
-		}
-	}
-	for i, op := range ops {
-		if !slices.Contains(longest, i) && (first == nil || op.Latest() < first.Latest()) {
-			first = op
-		}
-	}
-	return first
-}
-
-func (l *linearizabilityChecker) draw() {
-	var page bytes.Buffer
-	// Visualize fails only on a write error.
-	if l.score > 0 && porcupine.Visualize(l.model, l.info, &page) == nil {
-		l.Visualization = page.Bytes()
-	}
 }

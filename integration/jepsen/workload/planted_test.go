@@ -353,8 +353,13 @@ func TestCheckersFindPlantedBugs(t *testing.T) {
 			if !b.found(results) {
 				t.Errorf("checker %s reported none of %v; its anomalies are %+v", b.checker, b.kinds, results[len(results)-1].Counts)
 			}
-			if r := results[1]; b.kinds[0] == "not-linearizable" && !bytes.Contains(r.Visualization, []byte("<svg")) {
-				t.Error("the result has no visualization")
+			for _, r := range results {
+				for _, a := range r.Anomalies {
+					checkExplained(t, a)
+				}
+			}
+			if r := results[1]; b.kinds[0] == "not-linearizable" && len(r.Visualizations) != len(r.Anomalies) {
+				t.Error("not every anomaly has a visualization")
 			}
 		})
 	}

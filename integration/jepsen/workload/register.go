@@ -3,11 +3,11 @@ package workload
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"sync/atomic"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/dustin/go-humanize/english"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -69,12 +69,12 @@ func checkRegister(ctx context.Context, ops []*history.Op, r *Result) {
 			}
 			seen[op.Value.Old] = true // The expected value of a compare-and-set comes from an earlier response.
 		}
-		l.check(ctx, history.Filter(ops, func(op *history.Op) bool {
+		applied := history.Filter(ops, func(op *history.Op) bool {
 			return op.Type == history.OK || op.Type == history.Info && op.F != "read" && seen[op.Value.Value]
-		}), registerModel)
+		})
+		l.check(ctx, applied, registerModel, func() ([]*history.Op, string) { return explainRegister(ops, applied) })
 	}
-	l.draw()
-	r.Note = fmt.Sprintf("%d registers", len(registers))
+	r.Note = english.Plural(len(registers), "register", "")
 }
 
 var registerModel = porcupine.Model{

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/dustin/go-humanize/english"
+
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
@@ -66,9 +68,9 @@ func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 			for _, element := range op.Value.Twice {
 				if !twice[element] {
 					twice[element] = true
-					r.AddAnomaly("applied-twice", of(op),
-						"element %d was added once, but %s reports that its key was written more than once", element,
-						op.Member)
+					r.AddAnomaly("applied-twice", of(adds[element], op),
+						"element %d was added once, but operation %d found through %s that its key was written more than once",
+						element, op.Index, op.Member)
 				}
 			}
 			if op.Type == history.OK && op.F == "add" && known[op.Value.Value] == nil {
@@ -85,14 +87,15 @@ func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 				if added++; add.Type == history.Info {
 					recovered++
 				}
-				checkElement(add.Value.Value, first, ops, r)
+				checkElement(add, first, ops, r)
 			}
 		}
 	}
-	r.Note = fmt.Sprintf("%d elements, %d of them from an add with an unknown outcome", added, recovered)
+	r.Note = fmt.Sprintf("%s, %d of them from an add with an unknown outcome", english.Plural(added, "element", ""), recovered)
 }
 
-func checkElement(element int, first *history.Op, ops []*history.Op, r *Result) {
+func checkElement(add, first *history.Op, ops []*history.Op, r *Result) {
+	element := add.Value.Value
 	for _, op := range slices.Backward(ops) {
 		if op.Begin <= first.End {
 			return
@@ -100,13 +103,17 @@ func checkElement(element int, first *history.Op, ops []*history.Op, r *Result) 
 		if op.F != "read" || op.Type != history.OK || slices.Contains(op.Value.List, element) {
 			continue
 		}
+
+		kind := "stale"
 		if op.Final {
-			r.AddAnomaly("lost", of(first, op),
-				"element %d was in the set, but is missing from the final read through %s", element, op.Member)
-		} else {
-			r.AddAnomaly("stale", of(first, op),
-				"element %d was in the set, but is missing from a later read through %s", element, op.Member)
+			kind = "lost"
 		}
+		r.AddAnomaly(kind, of(add, first, op), "%s", explainLate(op, first, func(o *history.Op) string {
+			if o == op {
+				return fmt.Sprintf("read the set without the element %d", element)
+			}
+			return map[string]string{"add": "added it", "read": "read it"}[o.F]
+		}))
 		return
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/dustin/go-humanize/english"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -118,10 +119,10 @@ func checkTxn(ctx context.Context, ops []*history.Op, r *Result) {
 	l, groups := linearizabilityChecker{Result: r}, byKey(ops)
 	for _, ops := range groups {
 		g := newGroup(ops)
-		l.check(ctx, history.Filter(ops, func(op *history.Op) bool { return op.Type == history.OK || g.revision(op) != 0 }), g.model())
+		applied := history.Filter(ops, func(op *history.Op) bool { return op.Type == history.OK || g.revision(op) != 0 })
+		l.check(ctx, applied, g.model(), func() ([]*history.Op, string) { return g.explain(ops, applied) })
 	}
-	l.draw()
-	r.Note = fmt.Sprintf("%d groups of %d keys", len(groups), groupSize)
+	r.Note = fmt.Sprintf("%s of %d keys", english.Plural(len(groups), "group", ""), groupSize)
 }
 
 // A group holds the facts that reads have revealed about the transactions on one key group.

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,8 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"github.com/dustin/go-humanize/english"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -138,15 +141,19 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 		for i, e := range v.Events {
 			due, _ := slices.BinarySearch(revisions, next)
 			switch {
-			case e.Revision < v.From || slices.Contains(v.Events[:i], e):
-				r.AddAnomaly("duplicate", of(op),
-					"revision %d was delivered twice, or precedes the watch's start revision %d", e.Revision, v.From)
+			case e.Revision < v.From:
+				r.AddAnomaly("duplicate", of(writes[e.Revision], op),
+					"operation %d watched from revision %d, but received revision %d", op.Index, v.From, e.Revision)
+			case slices.Contains(v.Events[:i], e):
+				r.AddAnomaly("duplicate", of(writes[e.Revision], op), "operation %d received revision %d twice", op.Index, e.Revision)
 			case e.Revision < next:
-				r.AddAnomaly("disorder", of(op), "revision %d was delivered after revision %d", e.Revision, next-1)
+				r.AddAnomaly("disorder", of(writes[e.Revision], writes[next-1], op),
+					"operation %d received revision %d after revision %d", op.Index, e.Revision, next-1)
 			case due == len(revisions) || revisions[due] >= e.Revision:
 			case !slices.ContainsFunc(v.Events, func(e history.Event) bool { return e.Revision == revisions[due] }):
 				r.AddAnomaly("missed", of(writes[revisions[due]], op),
-					"a watch from revision %d through %s omitted revision %d", v.From, op.Member, revisions[due])
+					"operation %d watched from revision %d and received revision %d, but not revision %d, which operation %d created",
+					op.Index, v.From, e.Revision, revisions[due], writes[revisions[due]].Index)
 			}
 			next = max(next, e.Revision+1)
 		}
@@ -156,8 +163,8 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 		compacted++
 		if v.Compacted <= v.From {
 			r.AddAnomaly("false-compaction", of(op),
-				"a watch from revision %d was canceled by a compaction at revision %d, which does not affect it",
-				v.From, v.Compacted)
+				"operation %d, a watch from revision %d, was canceled by a compaction at revision %d, which does not affect it",
+				op.Index, v.From, v.Compacted)
 		}
 	}
 	for _, watches := range byKey(watches) {
@@ -168,7 +175,8 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 	if events == 0 {
 		r.MarkUnknown("no watch delivered any event")
 	}
-	r.Note = fmt.Sprintf("%d events in %d watches, %d of which were canceled by a compaction", events, len(watches), compacted)
+	r.Note = fmt.Sprintf("%s in %s, %d of them canceled by a compaction",
+		english.Plural(events, "event", ""), english.Plural(len(watches), "watch", ""), compacted)
 }
 
 // checkCompactions verifies that a client has requested each compaction that canceled a watch.
@@ -184,8 +192,8 @@ func checkCompactions(ops []*history.Op, r *Result) {
 		}
 		if !slices.ContainsFunc(ops, requests) {
 			r.AddAnomaly("false-compaction", of(op),
-				"a watch from revision %d was canceled by a compaction at revision %d, which was never requested",
-				v.From, v.Compacted)
+				"operation %d, a watch from revision %d, was canceled by a compaction at revision %d, which was never requested",
+				op.Index, v.From, v.Compacted)
 		}
 	}
 }
@@ -194,6 +202,7 @@ func checkCompactions(ops []*history.Op, r *Result) {
 // watch events. It records an anomaly if these sources disagree.
 func revisionsOf(ops []*history.Op, r *Result) map[int64]*history.Op {
 	writers, writes, revisions := map[int]*history.Op{}, map[int64]*history.Op{}, map[*history.Op]int64{}
+	witnesses := map[*history.Op]*history.Op{} // the operation that revealed the revision of an Info write
 	for _, op := range ops {
 		if op.F == "write" {
 			if writers[op.Value.Value] = op; op.Type == history.OK {
@@ -208,10 +217,12 @@ func revisionsOf(ops []*history.Op, r *Result) map[int64]*history.Op {
 			case !r.checkWritten(e.Value, w, op):
 			case writes[e.Revision] == nil && revisions[w] == 0:
 				writes[e.Revision], revisions[w] = w, e.Revision
+				witnesses[w] = op
 			case writes[e.Revision] != w:
-				r.AddAnomaly("diverged", of(w, op),
-					"%s reports value %d at revision %d, which contradicts other responses", op.Member, e.Value,
-					e.Revision)
+				other := cmp.Or(writes[e.Revision], w)
+				r.AddAnomaly("diverged", of(w, other, witnesses[other], op),
+					"operation %d saw the value %d at revision %d, but operation %d has the value %d at revision %d",
+					op.Index, e.Value, e.Revision, cmp.Or(witnesses[other], other).Index, other.Value.Value, revisions[other])
 			}
 		}
 	}
