@@ -40,11 +40,11 @@ func Run(ctx context.Context, dir string, inside []string, out io.Writer) error 
 		return err
 	}
 	defer log.Close()
-	tmp, err := os.MkdirTemp("", "raftdv-jepsen-")
+	tmp, inUse, remove, err := makeTempDir()
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(tmp)
+	defer remove()
 	runtime.LockOSThread() // Pdeathsig fires when the parent thread exits, not the parent process.
 	defer runtime.UnlockOSThread()
 	start := func(user bool) (*exec.Cmd, error) {
@@ -52,6 +52,7 @@ func Run(ctx context.Context, dir string, inside []string, out io.Writer) error 
 		cmd.Env, cmd.SysProcAttr = append(os.Environ(), namespaceEnv+"="+tmp), namespaces(user)
 		cmd.Stdout = io.MultiWriter(log, out)
 		cmd.Stderr = cmd.Stdout
+		cmd.ExtraFiles = []*os.File{inUse}
 		cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, shutdownTimeout
 		return cmd, cmd.Start()
 	}
@@ -66,6 +67,33 @@ func Run(ctx context.Context, dir string, inside []string, out io.Writer) error 
 		return fmt.Errorf("the test did not complete: %w: see %s", err, log.Name())
 	}
 	return nil
+}
+
+// makeTempDir creates a temporary directory, which remove removes. If this process is killed first,
+// as by a second Ctrl-C, a shell removes it once all processes that inherited inUse have exited.
+func makeTempDir() (dir string, inUse *os.File, remove func(), err error) {
+	unused, inUse, err := os.Pipe()
+	if err != nil {
+		return "", nil, nil, err
+	}
+	defer unused.Close()
+
+	dir, err = os.MkdirTemp("", "raftdv-jepsen-")
+	if err != nil {
+		return "", nil, nil, errors.Join(err, inUse.Close())
+	}
+	cleaner := exec.Command("sh", "-c", `read _; rm -rf -- "$0"`, dir)
+	cleaner.Stdin = unused
+	cleaner.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not reach it.
+	if err := cleaner.Start(); err != nil {
+		return "", nil, nil, errors.Join(err, inUse.Close(), os.Remove(dir))
+	}
+
+	return dir, inUse, func() {
+		fmt.Fprintln(inUse) // The shell need not wait for other processes.
+		inUse.Close()
+		_ = cleaner.Wait() // The test's result matters more than a directory that remains.
+	}, nil
 }
 
 // SetUpNamespace prepares the namespaces of the child process that [Run] has started. It returns a
