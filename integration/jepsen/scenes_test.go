@@ -140,7 +140,8 @@ func plantedAnomalies() []plantedAnomaly {
 			ops{ended(history.Fail, txnAt(0, 0, step{Put: 1})), txnAt(1, 5, step{Value: 1, ModRevision: 5, Version: 1})}},
 
 		{"append", "G0", "$1 precedes $0, because its element 4 comes before the other's element 3 in k1",
-			ops{txnAt(0, 5, step{Put: 1}, step{Key: 1, Put: 3, List: []int{4}}), txnAt(0.1, 6, step{Put: 2, List: one}, step{Key: 1, Put: 4})}},
+			ops{txnAt(0, 5, step{Put: 1}, step{Key: 1, Put: 3, List: []int{4}}),
+				txnAt(0.1, 6, step{Put: 2, List: one}, step{Key: 1, Put: 4})}},
 		{"append", "G1c", "$1 precedes $0, because it appended 2 to k1, which the other read",
 			ops{txnAt(0, 5, step{Put: 1}, step{Key: 1, List: two}), txnAt(0.1, 6, step{List: one}, step{Key: 1, Put: 2})}},
 		{"append", "G-single", "$1 precedes $0, because it read k1 without the element 2, which the other appended",
@@ -155,9 +156,11 @@ func plantedAnomalies() []plantedAnomaly {
 		{"append", "G-single-revision", "without the element 1", ops{txnAt(0, 5, step{Put: 1}), txnAt(1, 6, step{})}},
 		{"append", "incompatible-order", "position 1 of k0 holds 2 for operation $1, but 1 for operation $0",
 			ops{txnAt(0, 5, step{Put: 1}), txnAt(1, 6, step{Put: 2})}},
-		{"append", "duplicate", "operation $1 found the element 1 twice", ops{txnAt(0, 5, step{Put: 1}), txnAt(1, 6, step{List: []int{1, 1}})}},
+		{"append", "duplicate", "operation $1 found the element 1 twice",
+			ops{txnAt(0, 5, step{Put: 1}), txnAt(1, 6, step{List: []int{1, 1}})}},
 		{"append", "garbage", "operation $0 saw the value 1", ops{txnAt(0, 5, step{List: one})}},
-		{"append", "aborted-read", "operation $0, failed", ops{ended(history.Fail, txnAt(0, 0, step{Put: 1})), txnAt(1, 5, step{List: one})}},
+		{"append", "aborted-read", "operation $0, failed",
+			ops{ended(history.Fail, txnAt(0, 0, step{Put: 1})), txnAt(1, 5, step{List: one})}},
 		{"append", "future-read", "before operation $1 began", ops{txnAt(0, 5, step{List: one}), txnAt(1, 5, step{Put: 1})}},
 
 		{"set", "stale", "operation $2 read the set without the element 1",
@@ -170,7 +173,8 @@ func plantedAnomalies() []plantedAnomaly {
 
 		{"watch", "duplicate", "operation $1 received revision 5 twice", ops{put(0, 1, 5), watch(1, events{five, five})}},
 		{"watch", "duplicate", "watched from revision 6, but received revision 5", ops{put(0, 1, 5), watch(6, events{five})}},
-		{"watch", "disorder", "operation $2 received revision 5 after revision 6", ops{put(0, 1, 5), put(1, 2, 6), watch(1, events{six, five})}},
+		{"watch", "disorder", "operation $2 received revision 5 after revision 6",
+			ops{put(0, 1, 5), put(1, 2, 6), watch(1, events{six, five})}},
 		{"watch", "missed", "not revision 5, which operation $0 created",
 			ops{put(0, 1, 5), watch(1, events{{Revision: 6, Value: 9}})}},
 		{"watch", "diverged", "operation $2 saw the value 2 at revision 5, but operation $0 has the value 1 at revision 5",
