@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/network"
 )
 
@@ -36,7 +36,7 @@ type Config struct {
 
 // Validate returns an error that lists every invalid setting. It does not access the network.
 func (c Config) Validate() error {
-	var errs faults.List
+	var errs errlist.List
 	errs.AddIf(c.ID == 0, "ID must be set to the local party's ID")
 	n := len(c.parties())
 	errs.AddIf(n > MaxParties, "there are %d parties: use at most %d", n, MaxParties)
@@ -53,7 +53,7 @@ func (c Config) Validate() error {
 	return nil
 }
 
-func (c *Config) checkNetwork() (errs faults.List) {
+func (c *Config) checkNetwork() (errs errlist.List) {
 	errs.AddIf(len(c.Parties) > 0, "Parties is only for Attach: list the parties in Network.Peers")
 	_, listed := c.Network.Peers[c.ID]
 	errs.Require(listed, "Network.Peers has no URL for this party (ID %v): add one", c.ID)
@@ -65,7 +65,7 @@ func (c *Config) checkNetwork() (errs faults.List) {
 	return errs
 }
 
-func (c *Config) checkAttach() (errs faults.List) {
+func (c *Config) checkAttach() (errs errlist.List) {
 	hasNetwork := len(c.Network.Peers) > 0 || c.Network.Listener != nil
 	errs.AddIf(hasNetwork, "Attach replaces Network: set only one of them")
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
@@ -138,36 +139,34 @@ const (
 
 // Validate applies the defaults and returns an error that lists every invalid setting.
 func (c Config) Validate() error {
-	errs := settingErrors{c.endpointConfig(0).Validate()}
-
+	var errs errlist.List
 	if c.ID == 0 {
-		errs.add("ID must be set to the local member's ID")
+		errs.Add("ID must be set to the local member's ID")
 	}
 	if c.Dir == "" {
-		errs.add("Dir must be set, because a member without saved state could vote twice")
+		errs.Add("Dir must be set, because a member without saved state could vote twice")
 	}
-	errs = append(errs, c.checkNetwork())
 	if c.MaxEvents < 0 {
-		errs.add("MaxEvents is %d: want a positive number", c.MaxEvents)
+		errs.Add("MaxEvents is %d: want a positive number", c.MaxEvents)
 	}
 
 	if (c.Snapshot == nil) != (c.Restore == nil) {
-		errs.add("Snapshot and Restore must be set together")
+		errs.Add("Snapshot and Restore must be set together")
 	}
 	if c.Durable && c.Snapshot == nil {
-		errs.add("Durable requires Snapshot and Restore, without which the log could never be trimmed")
+		errs.Add("Durable requires Snapshot and Restore, without which the log could never be trimmed")
 	}
 	if c.MaxHistory < 0 {
-		errs.add("MaxHistory is %d: want a positive number of bytes", c.MaxHistory)
+		errs.Add("MaxHistory is %d: want a positive number of bytes", c.MaxHistory)
 	}
 	if c.MaxBacklog != 0 && c.MaxBacklog < minBacklog {
-		errs.add("MaxBacklog is %d: want at least %d bytes", c.MaxBacklog, minBacklog)
+		errs.Add("MaxBacklog is %d: want at least %d bytes", c.MaxBacklog, minBacklog)
 	}
 	if c.TransferTimeout < 0 {
-		errs.add("TransferTimeout is %v: want a positive duration", c.TransferTimeout)
+		errs.Add("TransferTimeout is %v: want a positive duration", c.TransferTimeout)
 	}
 
-	return errors.Join(errs...)
+	return errors.Join(c.endpointConfig(0).Validate(), errs.Wrap(ErrSettings), c.checkNetwork())
 }
 
 // checkNetwork returns an error that lists the problems of c.Network.

@@ -21,14 +21,6 @@ var (
 	ErrSettings = endpoint.ErrSettings
 )
 
-// settingErrors collects the faults of a configuration.
-type settingErrors []error
-
-// add appends an error that wraps ErrSettings.
-func (e *settingErrors) add(format string, args ...any) {
-	*e = append(*e, fmt.Errorf("%w: %s", ErrSettings, fmt.Sprintf(format, args...)))
-}
-
 // ErrClosed is returned after the group has been closed.
 var ErrClosed = errors.New("ordered: the group is closed")
 

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -135,7 +135,7 @@ func (c *Config) electionTimeout(rc *raft.Config) time.Duration {
 // validate returns an error that lists every problem of c and rc, except for those that raft and
 // the transport report themselves.
 func (c *Config) validate(rc *raft.Config) error {
-	var errs faults.List
+	var errs errlist.List
 	errs.AddIf(c.Dir == "", "Config.Dir is empty: name a directory next to raft's log")
 	errs.AddIf(min(c.TickInterval, c.RetryTimeout, c.ConfChangeTimeout) < 0,
 		"TickInterval, RetryTimeout or ConfChangeTimeout is negative: use a positive duration, or 0 for the default")

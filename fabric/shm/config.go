@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/internal/onesided"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // maxPath is the maximum length of a Unix socket path, in bytes.
@@ -23,7 +23,7 @@ type Config struct {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
-	errs := faults.List{onesided.Config{Options: c.Options}.Validate()}
+	errs := errlist.List{onesided.Config{Options: c.Options}.Validate()}
 	errs.AddIf(c.Dir == "", "Dir is empty: set it to the socket directory that the members on this host share")
 	path := socketPath(c.Dir, c.Self)
 	errs.AddIf(len(path) > maxPath, "Dir is too long: socket path %q has %d bytes, but the limit is %d",

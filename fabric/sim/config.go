@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Config configures a [Network]. The zero value is a network without latency or faults.
@@ -94,24 +95,24 @@ type Faults struct {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
-	var p problems
+	var p errlist.List
 	if c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody {
-		p.addf("MaxFrame is %d, want 0 (default) to %d", c.MaxFrame, fabric.MaxBody)
+		p.Add("sim: MaxFrame is %d, want 0 (default) to %d", c.MaxFrame, fabric.MaxBody)
 	}
-	optional(&p, "QueueBytes", c.QueueBytes)
+	checkOptional(&p, "QueueBytes", c.QueueBytes)
 
 	// A size that is set can conflict with the default of the other.
 	full := c.withDefaults()
 	if largest := full.MaxFrame + frameOverhead; full.QueueBytes < largest {
-		p.addf("QueueBytes is %d, but must hold the largest frame: at least MaxFrame + %d = %d",
+		p.Add("sim: QueueBytes is %d, but must hold the largest frame: at least MaxFrame + %d = %d",
 			full.QueueBytes, frameOverhead, largest)
 	}
 
-	optional(&p, "TicketTimeout", c.TicketTimeout)
-	optional(&p, "RetransmitAfter", c.RetransmitAfter)
-	optional(&p, "RowInterval", c.RowInterval)
-	optional(&p, "LinkTimeout", c.LinkTimeout)
-	optional(&p, "PauseBuffer", c.PauseBuffer)
+	checkOptional(&p, "TicketTimeout", c.TicketTimeout)
+	checkOptional(&p, "RetransmitAfter", c.RetransmitAfter)
+	checkOptional(&p, "RowInterval", c.RowInterval)
+	checkOptional(&p, "LinkTimeout", c.LinkTimeout)
+	checkOptional(&p, "PauseBuffer", c.PauseBuffer)
 
 	c.checkMedium(&p)
 	p = append(p, c.Faults.Validate(), c.Medium.Validate())
@@ -120,60 +121,53 @@ func (c *Config) Validate() error {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (f *Faults) Validate() error {
-	var p problems
-	p.probability("Faults.Loss", f.Loss)
-	p.probability("Faults.Duplicate", f.Duplicate)
-	p.probability("Faults.Corrupt", f.Corrupt)
-	p.probability("Faults.Reorder", f.Reorder)
+	var p errlist.List
+	checkProbability(&p, "Faults.Loss", f.Loss)
+	checkProbability(&p, "Faults.Duplicate", f.Duplicate)
+	checkProbability(&p, "Faults.Corrupt", f.Corrupt)
+	checkProbability(&p, "Faults.Reorder", f.Reorder)
 
-	p.duration("Faults.Delay", f.Delay)
-	p.duration("Faults.Jitter", f.Jitter)
-	p.duration("Faults.ReorderBy", f.ReorderBy)
-	p.duration("Faults.RetransmitLater", f.RetransmitLater)
-	p.duration("Faults.Handling", f.Handling)
-	p.duration("Faults.ClockError", f.ClockError)
+	checkDuration(&p, "Faults.Delay", f.Delay)
+	checkDuration(&p, "Faults.Jitter", f.Jitter)
+	checkDuration(&p, "Faults.ReorderBy", f.ReorderBy)
+	checkDuration(&p, "Faults.RetransmitLater", f.RetransmitLater)
+	checkDuration(&p, "Faults.Handling", f.Handling)
+	checkDuration(&p, "Faults.ClockError", f.ClockError)
 
-	p.duration("Faults.CutEvery", f.CutEvery)
-	p.duration("Faults.CutFor", f.CutFor)
-	p.duration("Faults.PauseEvery", f.PauseEvery)
-	p.duration("Faults.PauseFor", f.PauseFor)
-	p.duration("Faults.StallEvery", f.StallEvery)
-	p.duration("Faults.StallFor", f.StallFor)
-	p.duration("Faults.KillEvery", f.KillEvery)
-	p.duration("Faults.KillFor", f.KillFor)
+	checkDuration(&p, "Faults.CutEvery", f.CutEvery)
+	checkDuration(&p, "Faults.CutFor", f.CutFor)
+	checkDuration(&p, "Faults.PauseEvery", f.PauseEvery)
+	checkDuration(&p, "Faults.PauseFor", f.PauseFor)
+	checkDuration(&p, "Faults.StallEvery", f.StallEvery)
+	checkDuration(&p, "Faults.StallFor", f.StallFor)
+	checkDuration(&p, "Faults.KillEvery", f.KillEvery)
+	checkDuration(&p, "Faults.KillFor", f.KillFor)
 	return errors.Join(p...)
 }
 
-// problems collects what is wrong with a configuration.
-type problems []error
-
-func (p *problems) addf(format string, args ...any) {
-	*p = append(*p, fmt.Errorf("sim: "+format, args...))
-}
-
-func (p *problems) probability(name string, value float64) {
+func checkProbability(p *errlist.List, name string, value float64) {
 	valid := value >= 0 && value <= 1 // false for NaN
 	if !valid {
-		p.addf("%s is %v, want a probability from 0 to 1", name, value)
+		p.Add("sim: %s is %v, want a probability from 0 to 1", name, value)
 	}
 }
 
-func (p *problems) duration(name string, value time.Duration) {
+func checkDuration(p *errlist.List, name string, value time.Duration) {
 	if value < 0 {
-		p.addf("%s is %v, want 0 or more", name, value)
+		p.Add("sim: %s is %v, want 0 or more", name, value)
 	}
 }
 
-func (p *problems) packetSize(name string, value int) {
+func checkPacketSize(p *errlist.List, name string, value int) {
 	if value < 0 || value > maxWireBytes {
-		p.addf("%s is %d, want 0 to %d", name, value, maxWireBytes)
+		p.Add("sim: %s is %d, want 0 to %d", name, value, maxWireBytes)
 	}
 }
 
-// optional checks a field for which 0 selects a default.
-func optional[T int | time.Duration](p *problems, name string, value T) {
+// checkOptional checks a field for which 0 selects a default.
+func checkOptional[T int | time.Duration](p *errlist.List, name string, value T) {
 	if value < 0 {
-		p.addf("%s is %v, want 0 (default) or more", name, value)
+		p.Add("sim: %s is %v, want 0 (default) or more", name, value)
 	}
 }
 

@@ -3,6 +3,8 @@ package sim
 import (
 	"errors"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Medium describes a fabric's bandwidth, packet format, CPU costs and guarantees. Latency and loss
@@ -109,23 +111,23 @@ func (m *Medium) Validate() error {
 		return nil
 	}
 
-	var p problems
+	var p errlist.List
 	if m.Name == "" {
-		p.addf("Medium.Name is empty: set it to the name of the simulated network")
+		p.Add("sim: Medium.Name is empty: set it to the name of the simulated network")
 	}
 	if m.Rate <= 0 {
-		p.addf("Medium.Rate is %d bytes/s, want more than 0 if any other field is set", m.Rate)
+		p.Add("sim: Medium.Rate is %d bytes/s, want more than 0 if any other field is set", m.Rate)
 	}
 
-	p.packetSize("Medium.PayloadBytes", m.PayloadBytes)
-	p.packetSize("Medium.HeaderBytes", m.HeaderBytes)
-	p.packetSize("Medium.MinPacket", m.MinPacket)
+	checkPacketSize(&p, "Medium.PayloadBytes", m.PayloadBytes)
+	checkPacketSize(&p, "Medium.HeaderBytes", m.HeaderBytes)
+	checkPacketSize(&p, "Medium.MinPacket", m.MinPacket)
 
-	p.duration("Medium.SendCost", m.SendCost)
-	p.duration("Medium.ReceiveCost", m.ReceiveCost)
-	p.duration("Medium.Cycle", m.Cycle)
-	p.duration("Medium.Slot", m.Slot)
-	p.duration("Medium.Guard", m.Guard)
+	checkDuration(&p, "Medium.SendCost", m.SendCost)
+	checkDuration(&p, "Medium.ReceiveCost", m.ReceiveCost)
+	checkDuration(&p, "Medium.Cycle", m.Cycle)
+	checkDuration(&p, "Medium.Slot", m.Slot)
+	checkDuration(&p, "Medium.Guard", m.Guard)
 
 	if len(p) == 0 {
 		m.checkSchedule(&p)
@@ -134,21 +136,21 @@ func (m *Medium) Validate() error {
 }
 
 // checkSchedule validates the schedule of an otherwise valid m.
-func (m *Medium) checkSchedule(p *problems) {
+func (m *Medium) checkSchedule(p *errlist.List) {
 	if !m.scheduled() {
 		if m.Slot != 0 || m.Guard != 0 {
-			p.addf("Medium.Slot is %v and Medium.Guard is %v, but Medium.Cycle is 0: "+
+			p.Add("sim: Medium.Slot is %v and Medium.Guard is %v, but Medium.Cycle is 0: "+
 				"set Cycle to use time slots, or leave all three zero", m.Slot, m.Guard)
 		}
 		return
 	}
 
 	if m.Slot == 0 || m.slots() < 2 {
-		p.addf("Medium.Slot is %v and Medium.Cycle is %v: the cycle must hold at least two time slots", m.Slot, m.Cycle)
+		p.Add("sim: Medium.Slot is %v and Medium.Cycle is %v: the cycle must hold at least two time slots", m.Slot, m.Cycle)
 		return
 	}
 	if m.PayloadBytes == 0 {
-		p.addf("Medium.PayloadBytes is 0 (unlimited), but must be set when Medium.Cycle is, " +
+		p.Add("sim: Medium.PayloadBytes is 0 (unlimited), but must be set when Medium.Cycle is, " +
 			"so that a packet fits in a time slot")
 		return
 	}
@@ -156,13 +158,13 @@ func (m *Medium) checkSchedule(p *problems) {
 	// Port.window would search forever for a slot that has room for a larger packet.
 	largest := time.Duration(m.wireTime(m.wireBytes(m.PayloadBytes, 0, 1)))
 	if room := m.Slot - 2*m.Guard; room < largest {
-		p.addf("a time slot leaves only %v for sending (Medium.Slot minus twice Medium.Guard), but one packet takes %v",
+		p.Add("sim: a time slot leaves only %v for sending (Medium.Slot minus twice Medium.Guard), but one packet takes %v",
 			room, largest)
 	}
 }
 
 // checkMedium finds the conflicts between c.Medium and the rest of c.
-func (c *Config) checkMedium(p *problems) {
+func (c *Config) checkMedium(p *errlist.List) {
 	m := &c.Medium
 	f := &c.Faults
 	if m.Rate <= 0 {
@@ -171,17 +173,17 @@ func (c *Config) checkMedium(p *problems) {
 
 	if m.Lossless {
 		if f.Loss != 0 || f.Duplicate != 0 || f.Corrupt != 0 {
-			p.addf("Medium.Lossless is set, so Faults.Loss (%v), "+
+			p.Add("sim: Medium.Lossless is set, so Faults.Loss (%v), "+
 				"Faults.Duplicate (%v) and Faults.Corrupt (%v) must all be 0", f.Loss, f.Duplicate, f.Corrupt)
 		}
 		if full := c.withDefaults(); full.LinkTimeout > full.TicketTimeout {
-			p.addf("Medium.Lossless is set, so LinkTimeout (%v) must not exceed TicketTimeout (%v), "+
+			p.Add("sim: Medium.Lossless is set, so LinkTimeout (%v) must not exceed TicketTimeout (%v), "+
 				"or frames could time out while their link is up", full.LinkTimeout, full.TicketTimeout)
 		}
 	}
 
 	if m.scheduled() && m.Guard < 2*f.ClockError {
-		p.addf("Medium.Guard is %v, but must be at least twice Faults.ClockError (%v in total), "+
+		p.Add("sim: Medium.Guard is %v, but must be at least twice Faults.ClockError (%v in total), "+
 			"or the time slots of two members could overlap", m.Guard, 2*f.ClockError)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Queue holds the send limits of one lane for one peer.
@@ -157,7 +157,7 @@ func (c Config) withDefaults() Config {
 // Validate returns an error that lists every invalid field of c, or nil if c is valid.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	var errs faults.List
+	var errs errlist.List
 	fault := func(bad bool, format string, args ...any) {
 		errs.AddIf(bad, "stream: "+format, args...)
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Default values and limits for Config.
@@ -139,7 +139,7 @@ func minFlowWindow(maxFrame int) int {
 
 // Validate returns an error that lists every invalid field of c, or nil if c is valid.
 func (c *Config) Validate() error {
-	var errs faults.List
+	var errs errlist.List
 	errs.AddIf(c.Self == 0, "Self must not be 0")
 	errs.AddIf(c.Listen == "", "Listen must not be empty")
 	errs.AddIf(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody,
@@ -196,7 +196,7 @@ type Session struct {
 
 // Validate returns an error that lists every invalid field of s, or nil if s is valid.
 func (s *Session) Validate() error {
-	var errs faults.List
+	var errs errlist.List
 	isSpecific := s.Addr.IsValid() && s.Addr.Port() != 0 && !s.Addr.Addr().IsUnspecified()
 	errs.Require(isSpecific, "invalid peer address %v: must have a specific host and a port", s.Addr)
 	for name, k := range map[string][]byte{"SendKey": s.SendKey, "RecvKey": s.RecvKey} {

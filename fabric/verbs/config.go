@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/internal/onesided"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Default values of the Device fields.
@@ -119,7 +119,7 @@ func (d Device) withDefaults() Device {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (d Device) Validate() error {
-	var errs faults.List
+	var errs errlist.List
 	d = d.withDefaults()
 
 	validRetries := d.Retries >= 0 && d.Retries <= maxRetries

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/base/limit"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/network/bootstrap"
@@ -199,7 +199,7 @@ func CheckMutualTLS(c Config) error {
 		return nil
 	}
 
-	var errs faults.List
+	var errs errlist.List
 	errs.Require(c.TLS.ClientAuth == tls.RequireAndVerifyClientCert,
 		"anyone could receive the group's messages: set TLS.ClientAuth to RequireAndVerifyClientCert")
 	errs.AddIf(c.TLS.InsecureSkipVerify || c.TLS.ServerName != "",

@@ -17,7 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Validate returns an error that lists every problem of c and how to fix it. It accesses neither
@@ -28,7 +28,7 @@ func (c Config) Validate() error {
 }
 
 func (c *Config) checkPeers() error {
-	var errs faults.List
+	var errs errlist.List
 	isMutual := c.TLS != nil && c.TLS.ClientAuth != tls.NoClientCert
 	errs.AddIf(c.Verify != nil && !isMutual, "Verify needs the certificates of both ends: set TLS and TLS.ClientAuth")
 
@@ -70,7 +70,7 @@ func isHostPort(address string) bool {
 }
 
 func (c *Config) checkFabrics() error {
-	var errs faults.List
+	var errs errlist.List
 	known := KnownFabrics()
 	for i, name := range c.Fabrics {
 		errs.Require(slices.Contains(known, name), "Fabrics: unknown fabric %q: use any of %v", name, known)
@@ -109,7 +109,7 @@ func (c *Config) checkShm() error {
 }
 
 func (c *Config) checkTimeouts() error {
-	var errs faults.List
+	var errs errlist.List
 	check := func(name string, d time.Duration) {
 		errs.AddIf(d < 0, "%s is %v: use a positive duration, or 0 for the default", name, d)
 	}

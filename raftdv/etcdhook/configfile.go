@@ -10,7 +10,7 @@ import (
 
 	yaml "go.yaml.in/yaml/v2"
 
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 const (
@@ -79,7 +79,7 @@ type fileReader struct {
 	hasMap   bool // the file has the key fileKey
 	seen     map[string]bool
 	settings Settings
-	errs     faults.List
+	errs     errlist.List
 }
 
 // keyOf returns a key in lower case. A file that was joined from several can have a byte-order mark before any key.

@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/placement"
 	"github.com/raftdv/dv/internal/network"
@@ -261,7 +261,7 @@ func oneOf[T ~string](name string, got T, valid ...T) error {
 }
 
 func validFeatures(features []Feature) error {
-	var errs faults.List
+	var errs errlist.List
 	for _, f := range features {
 		errs.Require(slices.Contains(knownFeatures, f), "dv-disable: %q is unknown: list any of %s; "+
 			"other features have flags of their own, such as dv-audit=off", f, joinList(knownFeatures))
@@ -270,7 +270,7 @@ func validFeatures(features []Feature) error {
 }
 
 func validFabrics(names []string) error {
-	var errs faults.List
+	var errs errlist.List
 	for i, n := range names {
 		errs.Require(slices.Contains(knownFabrics, n), "dv-fabrics: %q is unknown: list any of %s",
 			n, strings.Join(knownFabrics, ", "))

@@ -21,7 +21,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/raftlog"
@@ -239,7 +239,7 @@ func (c *Config) core(incarnation uint64) core.Config {
 // validate returns an error that lists every problem of c.
 func (c *Config) validate() error {
 	coreConfig := c.core(1) // The incarnation is not known until the directory is locked.
-	errs := faults.List{coreConfig.Validate(), c.Network.Validate()}
+	errs := errlist.List{coreConfig.Validate(), c.Network.Validate()}
 	errs.AddIf(c.Dir == "", "Config.Dir is empty: set a directory that is kept across restarts")
 	errs.AddIf(c.RetryTimeout < 0, "RetryTimeout is negative: use a positive duration, or 0 for the default")
 	errs.AddIf(c.SnapshotRate < minSnapshotRate, "SnapshotRate is %d: use at least %d bytes per second",

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Default values of the Config fields.
@@ -71,7 +71,7 @@ func (c *Config) geometry() geometry {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (c Config) Validate() error {
-	var errs faults.List
+	var errs errlist.List
 	errs.AddIf(c.Self == 0, "Self is 0: set it to the ID of this member")
 	errs.AddIf(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody,
 		"MaxFrame is %d: must be between 1 and %d", c.MaxFrame, fabric.MaxBody)

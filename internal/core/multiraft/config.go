@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -115,7 +115,7 @@ func (c Config) withDefaults() Config {
 func (c Config) Validate() error {
 	c = c.withDefaults()
 
-	var f faults.List
+	var f errlist.List
 	f.Require(c.Self != 0 && !raft.IsLocalMsgTarget(uint64(c.Self)),
 		"the host ID %v is reserved by raft: choose another", c.Self)
 	f.Require(c.Incarnation != 0, "Incarnation is 0: use a number that increases with each start")
@@ -143,7 +143,7 @@ func (c *Config) raftConfig(rc raft.Config) (raft.Config, error) {
 	rc.PreVote = true // With PreVote, a follower tells a deposed leader about the newer term.
 	rc.StepDownOnRemoval = true
 
-	var f faults.List
+	var f errlist.List
 	f.Require(rc.ID == uint64(c.Self), "raft.Config.ID is %v: use the host's ID, %v",
 		fabric.MemberID(rc.ID), c.Self)
 	f.Require(rc.Storage != nil, "raft.Config.Storage is nil: set it")

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/internal/base/faults"
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/core/election"
 )
 
@@ -53,7 +53,7 @@ type Config struct {
 
 // validate returns an error that lists every invalid field. The defaults must have been applied.
 func (c *Config) validate() error {
-	var errs faults.List
+	var errs errlist.List
 	errs.Require(minMembers <= c.Members && c.Members <= election.MaxMembers,
 		"invalid number of members %d: use %d to %d", c.Members, minMembers, election.MaxMembers)
 	errs.Require(Mbit <= c.Rate && c.Rate <= maxRate, "invalid rate %v: use %v to %v", c.Rate, Mbit, maxRate)

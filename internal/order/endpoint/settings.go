@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
@@ -84,49 +85,38 @@ func (c Config) Scaled() Config {
 // Validate applies the defaults and returns an error that lists every invalid setting.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	errs := settingErrors{c.Detector.Validate(), c.Settings.validate()}
+	var errs errlist.List
+	requirePositive := func(name string, d time.Duration) {
+		errs.Require(d > 0, "%s is %v: must be a positive duration", name, d)
+	}
 
-	errs.requirePositive("Heartbeat", c.Heartbeat)
-	errs.requirePositive("IdleHeartbeat", c.IdleHeartbeat)
-	errs.requirePositive("IdleAfter", c.IdleAfter)
-	errs.requirePositive("StallAfter", c.StallAfter)
-	errs.requirePositive("ProposeStagger", c.ProposeStagger)
-	errs.requirePositive("BallotTimeout", c.BallotTimeout)
-	errs.requirePositive("JoinWait", c.JoinWait)
-	errs.requirePositive("MaxClockSkew", c.MaxClockSkew)
+	requirePositive("Heartbeat", c.Heartbeat)
+	requirePositive("IdleHeartbeat", c.IdleHeartbeat)
+	requirePositive("IdleAfter", c.IdleAfter)
+	requirePositive("StallAfter", c.StallAfter)
+	requirePositive("ProposeStagger", c.ProposeStagger)
+	requirePositive("BallotTimeout", c.BallotTimeout)
+	requirePositive("JoinWait", c.JoinWait)
+	requirePositive("MaxClockSkew", c.MaxClockSkew)
 
 	if 3*c.Heartbeat > c.Detector.SuspectAfter {
-		errs.add("Heartbeat %v is more than a third of SuspectAfter %v: healthy members would be suspected",
+		errs.Add("Heartbeat %v is more than a third of SuspectAfter %v: healthy members would be suspected",
 			c.Heartbeat, c.Detector.SuspectAfter)
 	}
 	if 3*c.IdleHeartbeat > c.Detector.MaxSuspectAfter {
-		errs.add("IdleHeartbeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected",
+		errs.Add("IdleHeartbeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected",
 			c.IdleHeartbeat, c.Detector.MaxSuspectAfter)
 	}
 	if c.IdleHeartbeat < c.Heartbeat {
-		errs.add("IdleHeartbeat %v is less than Heartbeat %v", c.IdleHeartbeat, c.Heartbeat)
+		errs.Add("IdleHeartbeat %v is less than Heartbeat %v", c.IdleHeartbeat, c.Heartbeat)
 	}
 	if least := 2 * viewchange.ReservationLength; c.MaxClockSkew < least {
-		errs.add("MaxClockSkew %v is less than %v: "+
+		errs.Add("MaxClockSkew %v is less than %v: "+
 			"the timestamps of restarted members would be rejected as too far ahead", c.MaxClockSkew, least)
 	}
 	if c.StallAfter < c.Detector.SuspectAfter {
-		errs.add("StallAfter %v is less than SuspectAfter %v", c.StallAfter, c.Detector.SuspectAfter)
+		errs.Add("StallAfter %v is less than SuspectAfter %v", c.StallAfter, c.Detector.SuspectAfter)
 	}
 
-	return errors.Join(errs...)
-}
-
-// settingErrors collects the faults of a configuration.
-type settingErrors []error
-
-// add appends an error that wraps ErrSettings.
-func (e *settingErrors) add(format string, args ...any) {
-	*e = append(*e, fmt.Errorf("%w: %s", ErrSettings, fmt.Sprintf(format, args...)))
-}
-
-func (e *settingErrors) requirePositive(name string, d time.Duration) {
-	if d <= 0 {
-		e.add("%s is %v: must be a positive duration", name, d)
-	}
+	return errors.Join(c.Detector.Validate(), c.Settings.validate(), errs.Wrap(ErrSettings))
 }

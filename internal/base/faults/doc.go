@@ -1,2 +1,0 @@
-// Package faults collects the errors in a configuration, so that a check can report all of them at once.
-package faults
