@@ -125,6 +125,7 @@ check: ## Run the linters and check generated code and repository rules
 	@# Both runs in the root module have the same tags, so that the linter analyzes its dependencies once.
 	$(LINT) run --build-tags patched $$($(LIST_DIRS) ./... | grep -vxF "$$($(LIST_DIRS) $(PATCHED))")
 	cd integration && go mod tidy -diff && $(LINT) run
+	cd internal/dev/tools && go mod tidy -diff && $(LINT) run && go test ./...
 	$(PATCH)
 	@# The linter does not support -modfile, so a workspace links the patched server.
 	{ sed -n '/^go /p; s|=> ./.build/|=> ./|p' .build/go.mod; echo 'use ..'; } >.build/lint.work

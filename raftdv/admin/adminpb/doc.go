@@ -2,4 +2,4 @@
 // raftdv.v1.Admin of admin.proto.
 package adminpb
 
-//go:generate go run github.com/raftdv/dv/internal/dev/protogen admin.proto
+//go:generate go run -C ../../../internal/dev/tools ./protogen ../../.. raftdv/admin/adminpb/admin.proto

@@ -8,15 +8,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 
 	"github.com/bufbuild/protocompile"
 	"github.com/bufbuild/protocompile/protoutil"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/pluginpb"
-
-	"github.com/raftdv/dv/internal/dev/toolchain"
 )
 
 // plugins are the protoc plugins that generate the message code and the service code.
@@ -26,37 +23,18 @@ var plugins = []string{"protoc-gen-go", "protoc-gen-go-grpc"}
 const parameter = "paths=source_relative"
 
 func main() {
-	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: protogen FILE.proto")
+	if len(os.Args) != 3 {
+		fmt.Fprintln(os.Stderr, "usage: protogen ROOT FILE.proto")
 		os.Exit(2)
 	}
-	if err := generateHere(context.Background(), os.Args[1]); err != nil {
+	if err := generate(context.Background(), os.Args[1], os.Args[2]); err != nil {
 		fmt.Fprintln(os.Stderr, "protogen:", err)
 		os.Exit(1)
 	}
 }
 
-// generateHere generates the code for a file in the current directory. It registers the file under
-// its path from the module root, because protobuf file names must be unique within a process.
-func generateHere(ctx context.Context, file string) error {
-	mod, err := toolchain.Go(ctx, "", "env", "GOMOD")
-	if err != nil {
-		return err
-	}
-	top := filepath.Dir(strings.TrimSpace(string(mod)))
-
-	here, err := filepath.Abs(file)
-	if err != nil {
-		return err
-	}
-	name, err := filepath.Rel(top, here)
-	if err != nil {
-		return err
-	}
-	return generate(ctx, top, filepath.ToSlash(name))
-}
-
-// generate writes the Go code for the file top/name into the same directory.
+// generate writes the Go code for the file top/name into the same directory. It registers the file under
+// name, which should be its path from the module root, because such names must be unique within a process.
 func generate(ctx context.Context, top, name string) error {
 	request, err := parse(ctx, top, name)
 	if err != nil {
@@ -106,8 +84,7 @@ func addFile(r *pluginpb.CodeGeneratorRequest, f protoreflect.FileDescriptor, se
 
 // run sends the request to one plugin and writes the files that the plugin returns.
 func run(ctx context.Context, top, plugin string, in []byte) error {
-	modfile := filepath.Join(top, "internal", "dev", "tools", "go.mod")
-	cmd := exec.CommandContext(ctx, "go", "tool", "-modfile="+modfile, plugin)
+	cmd := exec.CommandContext(ctx, "go", "tool", plugin)
 	cmd.Stdin = bytes.NewReader(in)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
