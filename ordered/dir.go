@@ -23,8 +23,7 @@ const (
 	spoolDir        = "spool"
 )
 
-// logFormat is the first value of the log's header, and covers all files of the directory. Every version from
-// 0.1.0 on reads the formats of the earlier ones. Format 1 predates that version, and has SHA-256 digests.
+// logFormat is the first value of the log's header, and covers all files of the directory.
 const logFormat = 2
 
 // An owner identifies the member to which a directory belongs.

@@ -48,9 +48,7 @@ const (
 	wireMagic = 'd'
 
 	// WireVersion is the version of the datagram format. Datagrams of any other version are
-	// dropped. Version 2 added delta encoding of rows, version 3 added path validation, version 4
-	// removed the option of a plaintext payload, and version 5 changed the first packet number and
-	// the transport's derivation of the keys.
+	// dropped.
 	WireVersion = 5
 
 	flagAckNow = 1

@@ -24,8 +24,7 @@ const (
 
 	// receiptField is the number of the protobuf field of an entry that holds a receipt.
 	receiptField = 29303
-	// receiptDomain keeps the signature of a receipt from passing as that of a statement, or as that of a receipt
-	// of version 1. That version hashed entries with SHA-256, so the two would conflict for equal entries.
+	// receiptDomain keeps the signature of a receipt from passing as that of a statement.
 	receiptDomain = "raftdv entries, version 2: the leader's log holds these entries\x00"
 
 	// maxReceipt bounds the encoded size of a receipt without its key, in bytes.

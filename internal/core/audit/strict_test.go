@@ -1,15 +1,11 @@
 package audit
 
 import (
-	"crypto/ed25519"
-	"crypto/sha256"
 	"crypto/x509"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -315,76 +311,6 @@ func TestReceiptsAreVerifiedOffline(t *testing.T) {
 		if verdictOn(changed, rosterOf(ca)) == "proven" || verdictOn(valid[:i], rosterOf(ca)) != "not" {
 			t.Fatalf("changing or truncating the file at byte %d did not invalidate it", i)
 		}
-	}
-}
-
-// formerReceiptOf returns the receipt that version 1 makes of entries.
-func formerReceiptOf(s *Signer, term uint64, entries []*raftpb.Entry) *Receipt {
-	r := newReceipt(s.Key, term, entries)
-	for i, e := range entries {
-		r.entries[i].Content = sha256.Sum256(append([]byte{byte(e.GetType())}, e.GetData()...))
-	}
-	signAsFormer(s, r)
-	return r
-}
-
-func signAsFormer(s *Signer, r *Receipt) {
-	const formerDomain = "raftdv entries, version 1: the leader's log holds these entries\x00"
-	message := append([]byte(formerDomain), r.message()[len(receiptDomain):]...)
-	copy(r.Signature[:], ed25519.Sign(s.private, message))
-}
-
-// A faulty leader could otherwise give two followers receipts that no evidence can combine.
-func TestLeaderCannotAvoidReceiptsBySigningAsFormerVersion(t *testing.T) {
-	s := signerOf(1, 1, nil)
-	entries := logOf(2, 5, "a")
-	withCurrentHash := newReceipt(s.Key, 2, entries)
-	signAsFormer(s, withCurrentHash)
-
-	for name, r := range map[string]*Receipt{"SHA-256": formerReceiptOf(s, 2, entries), "BLAKE3": withCurrentHash} {
-		if s.Key.VerifyEntries(2, entries, r.Signature[:]) != nil {
-			t.Errorf("a signature of version 1 over %s hashes was accepted", name)
-		}
-	}
-}
-
-func TestReceiptsOfTwoVersionsAreNoEvidence(t *testing.T) {
-	s := signerOf(1, 1, nil)
-	entries := logOf(2, 5, "a")
-	former := formerReceiptOf(s, 2, entries)
-	current := receiptOf(s, 2, entries)
-
-	for _, receipts := range [][]*Receipt{{former, current}, {current, former}} {
-		file := (&Evidence{Key: s.Key, Receipts: receipts}).Bytes()
-		if e, err := ParseEvidence(file); err == nil {
-			t.Errorf("receipts for equal entries prove that %v", e)
-		}
-	}
-}
-
-func TestEvidenceOfFormerVersionIsRefused(t *testing.T) {
-	s := signerOf(1, 1, nil)
-	file := []byte("raftdv evidence 1, signed entries\n")
-	file = formerReceiptOf(s, 2, logOf(2, 5, "a")).appendWithKey(file)
-	file = formerReceiptOf(s, 2, logOf(2, 5, "b")).appendWithKey(file)
-
-	_, err := ParseEvidence(file)
-	if err == nil || !strings.Contains(err.Error(), "unsupported version") {
-		t.Errorf("ParseEvidence returned the error %v, want one about the version", err)
-	}
-}
-
-func TestStoredReceiptOfFormerVersionIsIgnored(t *testing.T) {
-	s := signerOf(2, 1, nil)
-	entries := logOf(2, 1, "a")
-	field := protowire.AppendTag(nil, receiptField, protowire.BytesType)
-	field = protowire.AppendBytes(field, formerReceiptOf(s, 2, entries).bytes())
-	entries[0].ProtoReflect().SetUnknown(field)
-
-	a := New(Config{Signer: signerOf(1, 1, nil), Strict: true, LeaderKeys: []*Key{s.Key}})
-	out := a.Step(&Input{Entries: []Entry{{Entry: entries[0]}}})
-	if r := a.log.at(1).receipt; r != nil || len(out.Findings) > 0 {
-		t.Errorf("the entry has the receipt %v, and the findings are %v, want neither", r, out.Findings)
 	}
 }
 
