@@ -197,7 +197,7 @@ func (c *changer) advance(ch *change) error {
 	}
 
 	switch {
-	case err != nil && !c.endpoint.Barrier().CanSend():
+	case err != nil && !c.endpoint.ViewChange().CanSend():
 		return errAwaitsView // A refusal could be false, because the next view may have the newcomer.
 	case err == errAwaitsIntroduction:
 		return c.introduce(ch, cfg)

@@ -65,7 +65,7 @@ func (d *departure) checkFinished() error {
 func (d *departure) handOver() bool {
 	hasOldState := !d.state.version.isZero()
 	if d.view == nil {
-		isVoter := slices.Contains(d.endpoint.Barrier().Voters(), d.endpoint.Config().Self)
+		isVoter := slices.Contains(d.endpoint.ViewChange().Voters(), d.endpoint.Config().Self)
 		return !hasOldState || !isVoter
 	}
 
@@ -130,7 +130,7 @@ func (d *departure) run() {
 
 // isAlone reports whether waiting for other members is pointless.
 func (d *departure) isAlone() bool {
-	isOnlyVoter := slices.Equal(d.endpoint.Barrier().Voters(), []fabric.MemberID{d.endpoint.Config().Self})
+	isOnlyVoter := slices.Equal(d.endpoint.ViewChange().Voters(), []fabric.MemberID{d.endpoint.Config().Self})
 	if isOnlyVoter && d.delivered {
 		return true
 	}

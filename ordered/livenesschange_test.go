@@ -357,7 +357,7 @@ func TestGroupDeliversWhileChangeKeepsFailing(t *testing.T) {
 			{Kind: minority.LateFrames, Member: 5, From: []fabric.MemberID{1, 2, 3, 4}, Delay: 1500 * time.Millisecond},
 		},
 		changes: []plannedChange{{caller: 1, member: 5, after: 2 * time.Second}},
-		plant:   func(h *host) { h.endpoint.Barrier().SetInsists(false) },
+		plant:   func(h *host) { h.endpoint.ViewChange().SetInsists(false) },
 	}
 	if _, err := run.run(t); !errors.Is(err, errChangeWaited) {
 		t.Errorf("got %v, want %v", err, errChangeWaited)

@@ -74,7 +74,7 @@ func (l *local) order(c control) bool {
 
 func (l *local) orderAs(class fabric.Class, c control) (seq uint64, ok bool) {
 	// The endpoint may have installed a view that the service has not processed yet.
-	if l.view != l.endpoint.View() || !l.endpoint.Barrier().CanSend() {
+	if l.view != l.endpoint.View() || !l.endpoint.ViewChange().CanSend() {
 		return 0, false
 	}
 

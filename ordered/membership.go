@@ -161,7 +161,7 @@ func (m *membership) meetVoters(b *beacon) {
 // mustTrust reports whether the local member should take a view from a beacon, because it may never receive the
 // rows that would confirm it.
 func (m *membership) mustTrust(v *viewchange.View) bool {
-	known, isMember := m.endpoint.Barrier().View()
+	known, isMember := m.endpoint.ViewChange().View()
 	switch {
 	case known.Origin == 0:
 		return m.isVoterIn(v) // The member has lost its directory. A newcomer waits for an invitation.
@@ -234,7 +234,7 @@ func (m *membership) run() {
 }
 
 func (m *membership) standing() standing {
-	b := m.endpoint.Barrier()
+	b := m.endpoint.ViewChange()
 	s := standing{
 		view:         m.latest(),
 		savedEpoch:   b.SavedEpoch(),
@@ -278,7 +278,7 @@ func (m *membership) isSettled() bool { return m.settledEpoch >= m.latest().Conf
 func (m *membership) hasSavedEpoch(id fabric.MemberID) bool {
 	epoch := m.latest().Config.Epoch
 	if id == m.id() {
-		return m.endpoint.Barrier().SavedEpoch() >= epoch
+		return m.endpoint.ViewChange().SavedEpoch() >= epoch
 	}
 	b := m.beaconOf(id)
 	return b != nil && !m.isForeign(b) && b.savedEpoch >= epoch
@@ -287,7 +287,7 @@ func (m *membership) hasSavedEpoch(id fabric.MemberID) bool {
 // noteVoter records whether the local member can vote. One with an empty directory may be a newcomer that has
 // learned an outdated view with its ID, and must not conclude later that it has been removed.
 func (m *membership) noteVoter() {
-	if m.isVoterIn(m.latest()) && !m.endpoint.Barrier().VotesLost() {
+	if m.isVoterIn(m.latest()) && !m.endpoint.ViewChange().VotesLost() {
 		m.wasVoter = true
 	}
 }
@@ -338,7 +338,7 @@ func (m *membership) hasOtherHistory(id fabric.MemberID) bool {
 		return false
 	}
 
-	b := m.endpoint.Barrier()
+	b := m.endpoint.ViewChange()
 	isElsewhere := h.viewID != b.ViewID() && !h.viewID.Replaces(b.ViewID())
 
 	// Rows overtake the beacons that wait in a queue.

@@ -35,7 +35,7 @@ var errJoining = fmt.Errorf("%w: the member is waiting for the group's state", v
 // checkCurrent returns an error unless the local instance belongs to the view and has the state.
 func (r *roster) checkCurrent() error {
 	switch {
-	case r.view == nil || r.self != r.endpoint.Barrier().Self():
+	case r.view == nil || r.self != r.endpoint.ViewChange().Self():
 		return viewchange.ErrNotMember
 	case r.joining:
 		return errJoining

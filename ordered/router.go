@@ -10,7 +10,7 @@ type router struct{ *local }
 
 // route sends a packet toward its destination, through a relay if the direct link is cut.
 func (r *router) route(p *packet) {
-	b := r.endpoint.Barrier()
+	b := r.endpoint.ViewChange()
 	next := p.to
 	if !b.Linked(next) {
 		if relays := b.Relays(next); len(relays) > 0 {

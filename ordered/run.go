@@ -124,7 +124,7 @@ func (g *Group) act(now endpoint.Instant, out *serviceOutput) {
 
 // updateState updates the State and logs changes.
 func (g *Group) updateState(out *serviceOutput) {
-	b := g.endpoint.Barrier()
+	b := g.endpoint.ViewChange()
 	v, member := b.View()
 	changing := member && !b.CanSend()
 	joining := g.service.isJoining()

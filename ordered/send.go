@@ -77,7 +77,7 @@ func (g *Group) settleTickets(out *serviceOutput) {
 		}
 	}
 
-	self := g.endpoint.Barrier().Self()
+	self := g.endpoint.ViewChange().Self()
 	for i := range out.reached {
 		if in := out.reached[i].View; in == nil || in.Stayed {
 			continue

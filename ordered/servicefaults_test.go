@@ -172,7 +172,7 @@ func (w *serviceSim) failStuck() {
 	dump := fmt.Appendf(nil, "the latest view is %+v", w.operator.latest)
 	for _, h := range w.running() {
 		dump = fmt.Appendf(dump, "\n%v in %v: %+v, %d uploads, %d downloads, %d events, backlog %d, suspects %v",
-			h.self, h.endpoint.Barrier().ViewID(), *h.roster,
+			h.self, h.endpoint.ViewChange().ViewID(), *h.roster,
 			len(h.uploader.uploads), len(h.downloader.downloads), len(h.queue), h.backlog.bytes, h.endpoint.Suspects())
 		dump = fmt.Appendf(dump, "\n\t%+v, change %+v", h.membership.own.standing, h.changer.current)
 	}

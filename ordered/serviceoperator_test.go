@@ -111,7 +111,7 @@ func (o *operator) observe(h *host) {
 		o.recordView(h, v)
 	}
 	if h.endpoint.View().Origin == o.latest.Origin {
-		o.saved[h.id] = max(o.saved[h.id], h.endpoint.Barrier().SavedEpoch())
+		o.saved[h.id] = max(o.saved[h.id], h.endpoint.ViewChange().SavedEpoch())
 	}
 	if c := h.pending; c != nil && c.attempt.proposed {
 		o.proposed[c.member] = max(o.proposed[c.member], c.epoch)

@@ -174,8 +174,8 @@ func (w *serviceSim) until(limit time.Duration, f func() bool) bool {
 func (w *serviceSim) settled() bool {
 	all := w.running()
 	for _, h := range all {
-		b := h.endpoint.Barrier()
-		sameView := h.roster.checkCurrent() == nil && b.ViewID() == all[0].endpoint.Barrier().ViewID()
+		b := h.endpoint.ViewChange()
+		sameView := h.roster.checkCurrent() == nil && b.ViewID() == all[0].endpoint.ViewChange().ViewID()
 		inFullView := sameView && len(h.view.Members) == len(all)
 		if !inFullView || b.Wedged() || h.hasWorkLeft() {
 			return false

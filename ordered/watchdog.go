@@ -79,7 +79,7 @@ const (
 // checkMajority decides whether the member is isolated.
 func (w *watchdog) checkMajority() {
 	// A member that hears a majority still cannot send if those voters have lost their votes.
-	lacksMajority := w.endpoint.Isolated() || !w.endpoint.Barrier().CanSend()
+	lacksMajority := w.endpoint.Isolated() || !w.endpoint.ViewChange().CanSend()
 	if w.view == nil || lacksMajority == w.isolated {
 		w.contradictedSince = never
 		return
@@ -106,7 +106,7 @@ const noViewStalls = 10
 // checkView warns if the member has long been without a view.
 func (w *watchdog) checkView() {
 	e := w.endpoint
-	b := e.Barrier()
+	b := e.ViewChange()
 	if b.CanSend() {
 		w.readyAt = w.now.Mono
 		return

@@ -262,7 +262,7 @@ func explainRevisionError(err error) error {
 		return err
 	case s.Code() == codes.Unimplemented:
 		return errors.New(
-			"the member has no revision index: it is stock etcd or an older etcd-dv, or runs with --dv-mode=off")
+			"the member has no revision index: it is stock etcd, or runs with --dv-mode=off")
 	case errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner):
 		return errors.New("the member is a learner: ask a voter")
 	case s.Code() == codes.Unauthenticated:

@@ -3,7 +3,6 @@ package sim
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/raftdv/dv/fabric"

@@ -168,7 +168,7 @@ func (k *electionCheck) event(e *election.Event) {
 			k.touch().nominee(k.c.member(e.Member))
 		}
 	case election.EventAbstained:
-		if e.Reason == "majority unknown" {
+		if e.Reason == election.ReasonMajorityUnknown {
 			k.violateUntil("positions unknown", k.c.net.Now())
 		}
 	}

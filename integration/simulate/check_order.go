@@ -148,7 +148,7 @@ func (k *orderCheck) sent(n *node, s *endpoint.Send) {
 // (invariant B1) and that no frame is accepted with a timestamp that the barrier has already passed
 // (B2).
 func (k *orderCheck) acted(n *node) {
-	b := n.eng.Endpoint().Barrier()
+	b := n.eng.Endpoint().ViewChange()
 	r := &n.seen
 	now := b.Barrier()
 	if h := k.c.cfg.hooks.barrier; h != nil {
@@ -391,7 +391,7 @@ func (k *orderCheck) settled() {
 		return // A rolled-back member and a removed member may form a majority.
 	}
 
-	want, _ := leader.node.eng.Endpoint().Barrier().View()
+	want, _ := leader.node.eng.Endpoint().ViewChange().View()
 	for _, m := range k.c.members {
 		if !m.isRunningVoter(leader.node.conf) {
 			continue
@@ -403,7 +403,7 @@ func (k *orderCheck) settled() {
 			continue
 		}
 
-		b := n.eng.Endpoint().Barrier()
+		b := n.eng.Endpoint().ViewChange()
 		v, member := b.View()
 		inLeadersView := member && b.CanSend() && v.ID() == want.ID()
 		hiddenByHook := inLeadersView && k.c.cfg.hooks.orderEvent != nil && n.seen.view != want.ID()

@@ -107,7 +107,7 @@ func (n *node) excuseAddressees() {
 		if r.view != nil {
 			return rankIn(r.view, to) < 0
 		}
-		return n.eng.Endpoint() != nil && !slices.Contains(n.eng.Endpoint().Barrier().Voters(), to)
+		return n.eng.Endpoint() != nil && !slices.Contains(n.eng.Endpoint().ViewChange().Voters(), to)
 	})
 }
 

@@ -158,7 +158,7 @@ func (n *node) checkWaits(events []endpoint.Event) {
 	reached := n.c.checks.orders.reached
 	if e := n.eng.Endpoint(); e != nil {
 		// A restart does not take back the turns that a member has granted.
-		b := e.Barrier()
+		b := e.ViewChange()
 		if key := (memberInView{member: n.m.id, view: b.ViewID()}); reached[key].Before(b.Barrier()) {
 			reached[key] = b.Barrier()
 		}

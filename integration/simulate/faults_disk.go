@@ -240,7 +240,7 @@ func (m *member) inView() bool {
 	if o == nil {
 		return false
 	}
-	v, in := o.Barrier().View()
+	v, in := o.ViewChange().View()
 	return in && v.Config.Epoch == 1+m.node.state.confs
 }
 

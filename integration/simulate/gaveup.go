@@ -34,7 +34,7 @@ func (g *givenUp) event(n *node, e *election.Event) {
 // givesUp reports whether an arbiter leaves the election to raft's timers with this event.
 func givesUp(e *election.Event) bool {
 	if e.Kind == election.EventAbstained {
-		return e.Reason == "slow campaign" || e.Reason == "backing off"
+		return e.Reason == election.ReasonSlowCampaign || e.Reason == election.ReasonBackingOff
 	}
 	return e.Kind == election.EventGaveUp
 }

@@ -220,7 +220,7 @@ func TestDeposedLeaderDiscardsHeldAppendsAfterPause(t *testing.T) {
 	forOrderRuns(t, true, func(t *testing.T, r orderRun) {
 		leader := r.ordered[0]
 		restart := r.faults().crash(r.ordered[len(r.ordered)-1])
-		for end := r.net.Now() + time.Second; leader.node.eng.Endpoint().Barrier().CanSend(); {
+		for end := r.net.Now() + time.Second; leader.node.eng.Endpoint().ViewChange().CanSend(); {
 			if r.net.Now() > end {
 				t.Fatal("test is ineffective: no view change has begun")
 			}

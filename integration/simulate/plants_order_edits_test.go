@@ -55,7 +55,7 @@ var orderEdits = []orderEdit{
 		check: checkO9,
 		edit: source.Edit{
 			File: "../../internal/core/engine/order_send.go",
-			Old:  "return !o.endpoint.Barrier().Safe().Before(o.turn)",
+			Old:  "return !o.endpoint.ViewChange().Safe().Before(o.turn)",
 			New:  "return true",
 		},
 	},

@@ -189,9 +189,9 @@ func (p *Peer) BulkFabric(chosen *Fabric) *Fabric {
 func (p *Peer) Proof(purpose string) []byte { return p.control.Proof(purpose) }
 
 // ExpectedProof returns what Proof returns in the process that last responded at the peer's URL. It
-// returns nil if there is no such process, or if it has not announced the given feature bit.
-func (p *Peer) ExpectedProof(purpose string, feature uint64) []byte {
-	return p.control.ExpectedProof(purpose, feature)
+// returns nil if there is no such process.
+func (p *Peer) ExpectedProof(purpose string) []byte {
+	return p.control.ExpectedProof(purpose)
 }
 
 // status returns the router's view of the peer. All links of a removed peer are down.

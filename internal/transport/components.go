@@ -36,7 +36,8 @@ type components struct {
 
 	driver   driver           // driver.go: runs the protocol engine with a lock and a clock
 	notifier notifier         // notify.go: logs and publishes events outside the driver's lock
-	files    stateFiles       // datadir.go: everything that is written to disk
+	files    stateFiles       // datadir.go: the files that outlive the process
+	prober   diskProber       // disk_probe.go
 	audit    *auditor.Service // audit.go: nil unless Config.Audit is set
 
 	stepper     stepper             // step.go: passes received messages to raft
@@ -95,11 +96,10 @@ func (t *Transport) assemble() {
 	t.files = stateFiles{
 		env:           e,
 		driver:        driver,
-		disk:          &t.disk,
 		viewState:     make(chan []byte, 1),
 		peerPositions: make(chan []byte, 1),
-		probes:        newSignal(),
 	}
+	t.prober = diskProber{env: e, driver: driver, disk: &t.disk, requested: newSignal()}
 
 	t.stepper = stepper{env: e, peers: peers, driver: driver, changes: make(chan queuedChange, maxQueuedChanges)}
 	t.stepper.released.init()
@@ -160,7 +160,7 @@ func (t *Transport) startWorkers() {
 	if t.cfg.Members != nil {
 		t.membership.refresh() // The engine knows the members before Start returns.
 		t.wg.Go(func() { t.membership.run(t.links.Ticks()) })
-		t.wg.Go(t.files.runProbes)
+		t.wg.Go(t.prober.run)
 	}
 	if t.audit != nil {
 		t.wg.Go(func() { t.audit.Run(t.ctx) })

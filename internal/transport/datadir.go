@@ -6,12 +6,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"time"
-
-	"golang.org/x/time/rate"
-
-	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/base/durable"
@@ -33,7 +28,7 @@ import (
 //	(package etcdhook) dv-unverified     package datacheck    when the database does not match the log
 //	(package etcdhook) dv-unfit          package datacheck    while the member is damaged, unfit or overruled
 //	(package etcdhook) dv-revisions      package revindex     after the revision changes, and at shutdown
-//	LogDir             wal/dv-probe.tmp  runProbes            by each disk probe; removed at a stop
+//	LogDir             wal/dv-probe.tmp  diskProber           by each disk probe; removed at a stop
 //
 // Received snapshots are saved through Transport.Snapshotter.
 
@@ -41,15 +36,13 @@ import (
 const viewRetry = time.Second
 
 // stateFiles reads and writes the transport's files. The engine requests writes through the
-// channels, and the goroutines run and runProbes perform them.
+// channels, and the goroutine run performs them.
 type stateFiles struct {
 	*env
 	driver *driver
-	disk   *diskMeter
 
-	viewState     chan []byte   // the newest unwritten contents of Config.ViewFile
-	peerPositions chan []byte   // the newest unwritten contents of Config.PeerPositionsFile
-	probes        chan struct{} // signaled when the engine requests a disk probe
+	viewState     chan []byte // the newest unwritten contents of Config.ViewFile
+	peerPositions chan []byte // the newest unwritten contents of Config.PeerPositionsFile
 
 	viewErr error // result of the last write of the view state; guarded by driver.mu
 }
@@ -177,53 +170,4 @@ func (sf *stateFiles) flush() {
 	sf.driver.mu.Unlock()
 
 	sf.writePeerPositions(b)
-}
-
-// probeFile is written in Config.LogDir to probe the disk. etcd ignores files with this suffix in
-// its WAL directory.
-const probeFile = "dv-probe.tmp"
-
-// probeLogInterval is the minimum time between two warnings about failed probes.
-const probeLogInterval = time.Minute
-
-// runProbes writes a small file whenever the engine asks whether the local disk still responds. It
-// has its own goroutine because such a probe blocks for as long as the disk does.
-func (sf *stateFiles) runProbes() {
-	// The file stays between the probes, so that a copy of the directory does not see it vanish.
-	path := filepath.Join(sf.cfg.LogDir, probeFile)
-	if sf.cfg.LogDir != "" {
-		defer os.Remove(path)
-	}
-
-	warning := rate.Sometimes{Interval: probeLogInterval}
-	for chans.Await(sf.ctx, sf.probes) {
-		// An error is a response too. The arbiter asks only whether the disk hangs.
-		sf.disk.begin(probeWriter)
-		err := writeAndSync(path)
-		sf.disk.end(probeWriter, err == nil)
-		sf.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.DiskProbed(now) })
-
-		if err != nil {
-			warning.Do(func() {
-				sf.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; "+
-					"check the directory's free space and permissions",
-					sf.idField(), slog.Any("error", err))
-			})
-		}
-	}
-}
-
-// writeAndSync writes the first byte of a file, and syncs it as etcd syncs its log.
-// A sync alone would return at once on a frozen file system.
-func writeAndSync(path string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
-	if err != nil {
-		return err
-	}
-
-	_, err = f.Write([]byte{0})
-	if err == nil {
-		err = fileutil.Fdatasync(f)
-	}
-	return errors.Join(err, f.Close())
 }

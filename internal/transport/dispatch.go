@@ -17,7 +17,7 @@ func (t *Transport) dispatch(out engine.Output) {
 	t.reads.answer(out.Read)
 	t.answers.update(out.Unannounced) // This must come before raft learns of an early commit.
 	if out.ProbeDisk {
-		chans.Signal(t.files.probes)
+		chans.Signal(t.prober.requested)
 	}
 
 	if out.Confirm {

@@ -198,14 +198,15 @@ func (r *electionRecord) reset() {
 }
 
 // countedEvents returns the event counts sorted by kind and reason. It includes zero counts for
-// known kinds and reasons that have not occurred.
+// those that have not occurred, because a Prometheus rate query would otherwise miss their first event.
 func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 	all := maps.Clone(r.counts)
 	for kind := election.EventSuspected; kind <= election.EventRefused; kind++ {
-		for _, reason := range knownReasons[kind] {
+		reasons := election.Reasons(kind)
+		for _, reason := range reasons {
 			all[eventCount{kind: kind, reason: reason}] += 0 // creates the entry if it is missing
 		}
-		if knownReasons[kind] == nil {
+		if len(reasons) == 0 {
 			all[eventCount{kind: kind}] += 0
 		}
 	}
@@ -217,20 +218,4 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Reason, b.Reason))
 	})
 	return events
-}
-
-// knownReasons lists the "reason" label values for each kind of event. Their counters are exported
-// as 0 from the start, because a Prometheus rate query would otherwise miss their first event.
-var knownReasons = map[election.EventKind][]string{
-	election.EventSuspected: {
-		"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied",
-	},
-	election.EventNominated:  {"own term", "raised term"},
-	election.EventFailed:     {"closed", "timeout", "restarted", "campaign"},
-	election.EventHeldBack:   {"election", "leader", "disruptive"},
-	election.EventDisruptive: {"campaigns", "terms", "transfers"},
-	election.EventAbstained: {
-		"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted",
-		"backing off", "slow campaign", "slow disk", "term too far", "rolled back", "rollback check",
-	},
 }

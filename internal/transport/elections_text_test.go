@@ -9,8 +9,8 @@ import (
 )
 
 func TestElectionTextExplainsEveryReason(t *testing.T) {
-	for kind, reasons := range knownReasons {
-		for _, reason := range reasons {
+	for kind := election.EventSuspected; kind <= election.EventRefused; kind++ {
+		for _, reason := range election.Reasons(kind) {
 			e := status.Event{Peer: 0xa, Election: &status.ElectionEvent{Kind: kind.String(), Reason: reason}}
 			if got, why := e.String(), election.Explain(kind, reason); why == reason || !strings.Contains(got, why) {
 				t.Errorf("%v event with reason %q reads %q, want an explanation of the reason", kind, reason, got)

@@ -7,23 +7,15 @@ import (
 )
 
 // These are the features of the protocol, which members exchange in the handshake. A bit that a release
-// has used keeps its meaning.
+// has used keeps its meaning. The bits without a constant are those that every member sets. Nothing here tests
+// them, but members of the first release do; see featureNames.
 const (
-	// featureRowAcks means that the member accepts raft's acknowledgments in a peer's row instead of as
-	// messages.
-	featureRowAcks uint64 = 1 << iota
-	// featureSnapshots means that the member accepts snapshots in chunks, in the bulk lane.
-	featureSnapshots
-	// featureElections means that the member runs an arbiter, whose state is in its row.
-	featureElections
-	// Every member announces the bit "relays". The mesh negotiates relays itself, so nothing tests it.
+	_ uint64 = 1 << iota
 	_
-	// FeatureAuthenticatedPosts means that the member attaches a proof of origin to the messages
-	// that it posts; see package compat.
-	FeatureAuthenticatedPosts
-	// featureProposals means that the member handles forwarded proposals that are resent under
-	// their original number, or returned to their sender.
-	featureProposals
+	_
+	_
+	_
+	_
 	// featureQuorumReads means that the member responds to quorum read requests.
 	featureQuorumReads
 	// featureRollback means that the member broadcasts its own log position and the positions that
@@ -34,8 +26,7 @@ const (
 	// featureConfirmations means that the member responds to a leader's requests to confirm its
 	// leadership.
 	featureConfirmations
-	// featureRequests means that the member serves HTTP requests that arrive as frames.
-	featureRequests
+	_
 	// featureAttempts means that the member accepts proposals that are valid in only one term, and
 	// sends back those that raft drops, so that their proposer can retry safely.
 	featureAttempts
@@ -84,9 +75,6 @@ func describeFeatures(f uint64) []string {
 // featureFields returns the fields of f by their bits.
 func featureFields(f *engine.Features) map[uint64]*bool {
 	return map[uint64]*bool{
-		featureRowAcks:       &f.Rows,
-		featureElections:     &f.Elections,
-		featureProposals:     &f.Proposals,
 		featureQuorumReads:   &f.QuorumReads,
 		featureEarlyCommit:   &f.EarlyCommit,
 		featureEarlyAnswers:  &f.EarlyAnswers,
@@ -102,6 +90,8 @@ func featureFields(f *engine.Features) map[uint64]*bool {
 
 // engineFeatures decodes the features in a peer's handshake.
 func engineFeatures(bits uint64) (f engine.Features) {
+	f.Native = bits != 0
+	f.Rows = f.Native
 	for bit, enabled := range featureFields(&f) {
 		*enabled = bits&bit != 0
 	}

@@ -147,7 +147,7 @@ func (d *driver) updateHealth(now endpoint.Instant) {
 // isConnectedWithoutRows reports whether only its connection shows that a peer is alive. Other peers are
 // judged by their rows, because a connection outlives a pause or a partition by several seconds.
 func (p *peer) isConnectedWithoutRows() bool {
-	if p.isStock() || p.lacks(featureElections) {
+	if p.isStock() {
 		return !p.respondingSince().IsZero()
 	}
 	return p.isFallbackOnly()

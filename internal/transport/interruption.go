@@ -34,7 +34,7 @@ func (i *interruption) add(v *election.Event, now time.Time) {
 	case election.EventStarted:
 		i.term = v.Term
 		i.began = now.Add(-v.Took)
-		i.unreachable = i.suspicion == "silence" || i.suspicion == "deaf"
+		i.unreachable = i.suspicion == election.ReasonSilence || i.suspicion == election.ReasonDeaf
 		i.nominated = false
 	case election.EventNominated:
 		i.nominated = true

@@ -23,8 +23,8 @@ import (
 //     viewchange), so its messages bypass the order.
 
 // unsupportedVoter returns why some voter cannot take part in arbitrated elections, or "" if all
-// can. A voter cannot if it runs stock etcd, runs a version without this feature, or is
-// reachable only over the fallback. A voter that has never connected is assumed to take part.
+// can. A voter cannot if it runs stock etcd, or is reachable only over the fallback. A voter that has
+// never connected is assumed to take part.
 func (s *membership) unsupportedVoter(m *election.Members) string {
 	if len(m.Voters) == 0 {
 		return "the voters are not known yet"
@@ -41,8 +41,6 @@ func (s *membership) unsupportedVoter(m *election.Members) string {
 			return fmt.Sprintf("voter %s is not a peer of this transport", id)
 		case p.isStock():
 			return p.describeStockVoter()
-		case p.lacks(featureElections):
-			return fmt.Sprintf("voter %s runs a version without fast elections", id)
 		case p.isFallbackOnly():
 			return fmt.Sprintf("voter %s is reached over rafthttp only", id)
 		}

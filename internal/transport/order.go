@@ -260,7 +260,7 @@ func (od *orderer) describe(s *status.Member) {
 		return
 	}
 
-	b := od.driver.engine.Endpoint().Barrier()
+	b := od.driver.engine.Endpoint().ViewChange()
 	v, is := b.View()
 	s.Order.View = v.Number
 	s.Order.Origin = v.Origin

@@ -41,7 +41,7 @@ func forgeNext(t *testing.T, sender, leader, to *raftNode, msgs ...*raftpb.Messa
 	f := fabric.Outgoing{To: []fabric.MemberID{to.member()}, Lane: fabric.LaneAppend, Class: fabric.ClassAgreed}
 
 	leader.dv.driver.input(func(e *engine.Engine, _ endpoint.Instant) {
-		b := e.Endpoint().Barrier()
+		b := e.Endpoint().ViewChange()
 		v, _ := b.View()
 		f.Stream = b.Received(slices.Index(v.Members, b.Self())) + 1
 		f.Timestamp = e.Endpoint().LastSent()

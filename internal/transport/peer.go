@@ -79,8 +79,8 @@ func (p *peer) process() (m network.Process) {
 	return m
 }
 
-// supports reports whether the peer has announced a feature.
-func (p *peer) supports(feature uint64) bool { return p.process().Features&feature != 0 }
+// isIntroduced reports whether a proven handshake has shown that the peer runs this transport.
+func (p *peer) isIntroduced() bool { return p.process().Features != 0 }
 
 // lacks reports whether the peer has announced its features, and the given one is not among them.
 func (p *peer) lacks(feature uint64) bool {

@@ -43,7 +43,7 @@ func TestStalledLeaderIsReplacedOnlyAfterFollowersCheckTheirOwnDisks(t *testing.
 			if err := os.Mkdir(obstacle, 0o700); err != nil {
 				t.Fatal(err)
 			}
-			chans.Signal(r.dv.files.probes)
+			chans.Signal(r.dv.prober.requested)
 			poll.Until(t, "the probe has failed", func() bool { return int(blocked.Load()) > i })
 			if err := os.Remove(obstacle); err != nil {
 				t.Fatal(err)
@@ -81,7 +81,7 @@ func TestStoppedMemberLeavesNoProbeFile(t *testing.T) {
 			return err == nil
 		}
 
-		chans.Signal(r.dv.files.probes)
+		chans.Signal(r.dv.prober.requested)
 		poll.Until(t, "the probe has written its file", exists)
 		r.dv.Stop()
 		if exists() {

@@ -161,5 +161,5 @@ func (mo *monitor) checkPlain(p *peer) {
 // TakesSnapshots reports whether SendDatabase can send a snapshot to a member over a fabric.
 func (t *Transport) TakesSnapshots(id types.ID) bool {
 	p := t.peers.get(id)
-	return p != nil && p.onFabric() && p.supports(featureSnapshots)
+	return p != nil && p.onFabric() && p.isIntroduced()
 }

@@ -15,5 +15,5 @@ func TestRespondingPeerDoesNotStayPlain(t *testing.T) {
 	})
 
 	p.plain.Store(true)
-	poll.Until(t, "the peer has its features again", func() bool { return p.supports(featureRowAcks) })
+	poll.Until(t, "the peer has its features again", func() bool { return p.isIntroduced() })
 }

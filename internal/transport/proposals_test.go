@@ -72,7 +72,7 @@ func (n *node) stickAtAppend() (blocked, free chan struct{}) {
 }
 
 // While the link to the leader flaps, every forwarded proposal arrives exactly once. The negative
-// control is a peer that does not support retransmitted proposals.
+// control is a peer that has announced no features, to which nothing is resent.
 func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		peertest.RunVirtual(t, fmt.Sprintf("known=%v", known), func(t *testing.T) {
@@ -82,11 +82,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 			send := func(d time.Duration) {
 				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 					if !known {
-						a.dv.control(b.id).setProcess(network.Process{
-							Incarnation: b.dv.incarnation,
-							Newest:      b.dv.incarnation,
-							Features:    allFeatures &^ featureProposals,
-						})
+						a.dv.control(b.id).setProcess(network.Process{Incarnation: b.dv.incarnation, Newest: b.dv.incarnation})
 					}
 					a.tr.Send([]*raftpb.Message{proposalMsg(a, b, fmt.Sprint(sent))})
 					sent++

@@ -114,7 +114,7 @@ func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
 	return peerhttp.Route{
 		Port:        port.Port,
 		Incarnation: p.incarnation(),
-		Serves:      twoWay && p.onFabric() && p.supports(featureRequests),
+		Serves:      twoWay && p.onFabric() && p.isIntroduced(),
 	}
 }
 

@@ -79,7 +79,7 @@ func (t *Transport) SendDatabase(m *snapshot.Message, closed func(error), fallba
 // respond to a snapshot, so that the next one uses the fallback.
 func (p *peer) canSendSnapshotFrames() bool {
 	switch {
-	case !p.onFabric() || !p.supports(featureSnapshots):
+	case !p.onFabric() || !p.isIntroduced():
 		return false
 	case p.env.cfg.RequireFabric:
 		return true // There is no other way.

@@ -77,7 +77,7 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 		onRoute(t, mesh.FabricStream, a2, b)
 		poll.Until(t, "snapshots can be sent as frames", func() bool {
 			p := a2.dv.peer(2)
-			return p.links.Dialed() && p.process().Features&featureSnapshots != 0
+			return p.links.Dialed() && p.isIntroduced()
 		})
 		const size = 4 << 20
 		source := &pacedReader{Reader: bytes.NewReader(randomDB(size))}
@@ -135,7 +135,7 @@ func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 		onRoute(t, mesh.FabricStream, a2, b)
 		poll.Until(t, "snapshots can be sent as frames", func() bool {
 			p := a2.dv.peer(2)
-			return p.links.Dialed() && p.process().Features&featureSnapshots != 0
+			return p.links.Dialed() && p.isIntroduced()
 		})
 		wantEnd(t, sendSnap(a2, 2, 2, &pacedReader{Reader: bytes.NewReader(db)}, size), true)
 	})

@@ -101,8 +101,8 @@ func (d *detector) caution() Caution {
 // records the absence if a majority misses the leader or has seen it exit.
 func (d *detector) updateAbsence(reason string) {
 	missed := d.misses
-	d.misses = d.leader.elected() && (reason == "silence" || reason == "deaf" || reason == "stalled")
-	exited := reason == "closed" && d.leader.claimant().exit.open
+	d.misses = d.leader.elected() && (reason == ReasonSilence || reason == ReasonDeaf || reason == ReasonStalled)
+	exited := reason == ReasonClosed && d.leader.claimant().exit.open
 	if !d.misses && !exited {
 		return
 	}
@@ -120,7 +120,7 @@ func (d *detector) updateAbsence(reason string) {
 			open:        true,
 			since:       d.missedSince,
 			incarnation: p.incarnation,
-			stalled:     reason == "stalled",
+			stalled:     reason == ReasonStalled,
 			progress:    p.row.progress,
 		}
 	}

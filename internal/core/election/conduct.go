@@ -37,7 +37,7 @@ func (g *disruptionGuard) reportDisruptive(p *peer, reason string) {
 // reportIfExhausted reports a peer that is about to end another term, or tries to, beyond its allowance.
 func (g *disruptionGuard) reportIfExhausted(p *peer) {
 	if g.budget.charges(p) >= allowance {
-		g.reportDisruptive(p, "terms")
+		g.reportDisruptive(p, ReasonTerms)
 	}
 }
 
@@ -54,6 +54,6 @@ func (g *disruptionGuard) noteTransferRequest(p *peer) {
 	c.transferRequests++
 	c.requestedAt = g.now
 	if c.transferRequests >= maxTransferRequests {
-		g.reportDisruptive(p, "transfers")
+		g.reportDisruptive(p, ReasonTransfers)
 	}
 }

@@ -60,15 +60,15 @@ func (d *detector) lastWorked(reason string) time.Duration {
 	switch p := d.leader.claimant(); {
 	case !d.leader.elected():
 		return d.leader.since
-	case reason == "removed":
+	case reason == ReasonRemoved:
 		return d.now
 	case p == nil:
 		// This member was the leader. The time in which it worked is no part of the outage.
 		return max(d.leader.since, d.answeredAt)
-	case reason == "deaf":
+	case reason == ReasonDeaf:
 		// A deaf leader is still heard, so report when it stopped hearing.
 		return d.deafSince(p)
-	case reason == "stalled":
+	case reason == ReasonStalled:
 		// So is a stalled leader. Report when it last made progress.
 		return d.activeAt(p)
 	case p.probed:
@@ -87,24 +87,24 @@ func (d *detector) suspicionReason() string {
 		return ""
 	case c.isLeader(d.cfg.Self) && d.raft.role == roleFollower:
 		// A deaf leader hears no majority when it steps down, but its followers must learn of that.
-		return "lost"
+		return ReasonLost
 	case !d.roster.hearsMajority():
 		// The fault may be this member's own.
 		return ""
 	case c.kind == claimNone:
-		return reasonIf(d.now > d.leader.since+d.cfg.SuspectAfter, "nobody")
+		return reasonIf(d.now > d.leader.since+d.cfg.SuspectAfter, ReasonNobody)
 	case d.campaignHasFailed():
-		return "campaign"
+		return ReasonCampaign
 	case d.campaignIsSlow():
 		return ""
 	case c.member == d.cfg.Self:
 		steppedDown := c.kind == claimLead && d.raft.role != roleLeader
-		return reasonIf(steppedDown || d.raft.role == roleFollower, "lost")
+		return reasonIf(steppedDown || d.raft.role == roleFollower, ReasonLost)
 	}
 
 	p := d.leader.claimant()
 	if p == nil {
-		return "removed"
+		return ReasonRemoved
 	}
 
 	// The claim may have reached this member before anything from the claimant itself.
@@ -113,18 +113,18 @@ func (d *detector) suspicionReason() string {
 
 	switch {
 	case p.Down:
-		return "closed"
+		return ReasonClosed
 	case p.suspected():
-		return reasonIf((p.Heard || hadTime) && d.waitedForLeader(p.lastMessageAt), "silence")
+		return reasonIf((p.Heard || hadTime) && d.waitedForLeader(p.lastMessageAt), ReasonSilence)
 	case d.hasResigned(p):
-		return "denied"
+		return ReasonDenied
 	case c.kind == claimLead && knowsNoTerm && hadTime:
 		// The leader has restarted with an empty disk.
-		return "denied"
+		return ReasonDenied
 	case d.deaf(p):
-		return "deaf"
+		return ReasonDeaf
 	case p.announces(flagActs|flagObserves) && d.checkStalled(p):
-		return "stalled"
+		return ReasonStalled
 	}
 	return ""
 }

@@ -99,7 +99,7 @@ func (g *disruptionGuard) noteCampaign(p *peer, term uint64) {
 
 	// Otherwise the voters that this member does not hear may have endorsed the peer.
 	if g.budget.hearsMajorityWithout(p) {
-		g.reportDisruptive(p, "campaigns")
+		g.reportDisruptive(p, ReasonCampaigns)
 	}
 	d.tooSoonAt = g.now
 }

@@ -12,8 +12,7 @@ import (
 type EventKind uint8
 
 const (
-	// EventSuspected reports that this member suspects Member. Reason is "silence", "closed",
-	// "deaf", "stalled" or another result of suspicionReason. Took is the length of the silence.
+	// EventSuspected reports that this member suspects Member. Took is the length of the silence.
 	EventSuspected EventKind = iota + 1
 	// EventFalseSuspicion reports that Member, which was suspected for its silence, is alive. Took
 	// is the length of the silence.
@@ -32,11 +31,8 @@ const (
 	// the time since the election started at this member.
 	EventEndorsed
 	// EventNominated reports that a majority endorses this member, whose raft is told to campaign.
-	// Reason is "own term" if raft campaigns from its current term, and "raised term" if the arbiter
-	// first raises that term.
 	EventNominated
 	// EventFailed reports that the nominee Member did not campaign or did not win.
-	// Reason is "closed", "timeout", "restarted" or "campaign".
 	EventFailed
 	// EventCampaign reports that the local raft has received or started Member's campaign for Term.
 	EventCampaign
@@ -44,12 +40,11 @@ const (
 	// this member, and Detection is the time from the former leader's last heartbeat to that start.
 	// Both are 0 if this member saw no election.
 	EventElected
-	// EventHeldBack reports that a campaign of Member is being withheld from raft. Reason is
-	// "election", "leader", or "disruptive" if it came too soon after Member's previous campaign.
+	// EventHeldBack reports that a campaign of Member is being withheld from raft.
 	EventHeldBack
 	// EventDiscarded reports that a message of Member's campaign was dropped.
 	EventDiscarded
-	// EventAbstained reports that this member endorses nobody, for the given Reason.
+	// EventAbstained reports that this member endorses nobody.
 	EventAbstained
 	// EventGaveUp reports that an election was abandoned after Config.ElectionTimeout without a campaign.
 	EventGaveUp
@@ -64,9 +59,7 @@ const (
 	// EventCharged reports that Member has ended Term, whose leader was healthy, and that it may not end
 	// another for Took.
 	EventCharged
-	// EventDisruptive reports that Member is suspected of causing elections. Reason is "campaigns" if it
-	// campaigns more often than raft would, "terms" if it has exhausted its allowance for ending the terms
-	// of healthy leaders, and "transfers" if it keeps asking for those. The event is emitted at most once
+	// EventDisruptive reports that Member is suspected of causing elections. It is emitted at most once
 	// per minute and member.
 	EventDisruptive
 	// EventRefused reports that a response from Member was dropped because it would have raised the
@@ -101,7 +94,7 @@ var eventNames = [...]string{
 func (k EventKind) String() string { return eventNames[k] }
 
 // Event describes a step of an election, for logs and metrics. Fields that the documentation of its
-// kind does not mention are zero.
+// kind does not mention are zero, except that Reason is one of the kind's [Reasons].
 type Event struct {
 	At        time.Duration
 	Kind      EventKind
@@ -115,7 +108,7 @@ type Event struct {
 
 // IsSilence reports whether e says that Member is suspected because nothing arrives from it.
 func (e *Event) IsSilence() bool {
-	return e.Kind == EventSuspected && (e.Reason == "silence" || e.Reason == "closed")
+	return e.Kind == EventSuspected && (e.Reason == ReasonSilence || e.Reason == ReasonClosed)
 }
 
 // Output lists the actions that an arbiter has requested since the last Take. The caller performs

@@ -51,9 +51,9 @@ const (
 
 // campaignHoldReasons maps the reasons for holding a campaign to their names in events.
 var campaignHoldReasons = map[holdReason]string{
-	holdElection:   "election",
-	holdLeader:     "leader",
-	holdDisruptive: "disruptive",
+	holdElection:   ReasonElection,
+	holdLeader:     ReasonLeader,
+	holdDisruptive: ReasonDisruptive,
 }
 
 // admit returns the verdict for a message that has just arrived. With Hold, it also returns the time

@@ -14,7 +14,7 @@ const slowCampaignMemory = 10
 func (a *abstention) noteSlowCampaign() {
 	if a.detector.campaignIsSlow() {
 		a.slowCampaignAt = a.now
-		a.report("slow campaign")
+		a.report(ReasonSlowCampaign)
 	}
 }
 

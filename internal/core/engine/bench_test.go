@@ -25,7 +25,7 @@ func newFullEngine(t testing.TB, self fabric.MemberID, voters []fabric.MemberID)
 	})
 	e.Position(5, 5, 1)
 
-	can := Features{Rows: true, Elections: true, QuorumReads: true, EarlyCommit: true, Confirms: true, Rollback: true}
+	can := Features{Rows: true, Native: true, QuorumReads: true, EarlyCommit: true, Confirms: true, Rollback: true}
 	for _, id := range voters {
 		if id != self {
 			e.meet(id)

@@ -104,12 +104,11 @@ type Config struct {
 
 // Features lists the optional features that a peer's transport supports.
 type Features struct {
-	// Rows means that the peer accepts raft's acks as part of this member's row.
+	// Native means that the peer runs this transport, and not stock etcd or plain raft. It therefore reads the
+	// election section of this member's row, and deduplicates resent proposals (proposal_resend.go).
+	Native bool
+	// Rows means that the peer accepts raft's acks as part of that row. Only experiments unset it at a native peer.
 	Rows bool
-	// Elections means that the peer reads the election section of that row.
-	Elections bool
-	// Proposals means that the peer deduplicates resent proposals (proposal_resend.go).
-	Proposals bool
 	// QuorumReads means that the peer has enabled Config.QuorumReads.
 	QuorumReads bool
 	// EarlyCommit means that the peer has enabled Config.EarlyCommit.

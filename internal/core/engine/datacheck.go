@@ -58,7 +58,7 @@ func (d *DataCheck) Update(now endpoint.Instant, local datacheck.Local) {
 // expectedPeers returns the peers that are not known to be down, or to run stock etcd.
 func (d *DataCheck) expectedPeers() (ids []fabric.MemberID) {
 	for _, p := range d.peers.all {
-		runsStock := p.featuresKnown && !p.features.Elections
+		runsStock := p.featuresKnown && !p.features.Native
 		if !p.absent && !runsStock {
 			ids = append(ids, p.id)
 		}
@@ -86,7 +86,7 @@ func (d *DataCheck) configured(m *election.Members) {
 
 func (d *DataCheck) handshake(p *peer) {
 	// A peer that publishes no rows runs stock etcd.
-	if !p.features.Elections {
+	if !p.features.Native {
 		d.checker.Withdrawn(p.id)
 	}
 }

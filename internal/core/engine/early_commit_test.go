@@ -111,8 +111,7 @@ func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 			n.meet(o)
 			n.Handshake(n.now(), o, 1, Features{
 				Rows:        true,
-				Elections:   true,
-				Proposals:   true,
+				Native:      true,
 				QuorumReads: true,
 				EarlyCommit: true,
 			})

@@ -83,7 +83,7 @@ func (r *Rollback) rulesOutRollback(commit leaderIndex) bool {
 // observeStockLeader infers from a message does not count.
 func (r *Rollback) hasAnswered(id fabric.MemberID) bool {
 	p := r.peers.get(id)
-	return p != nil && !isStock(p) && r.query.answers.of(id).given
+	return p != nil && !lacksDetection(p) && r.query.answers.of(id).given
 }
 
 func (r *Rollback) reportFalseCommit(commit leaderIndex) {

@@ -26,7 +26,7 @@ func newQueryingFollower(t *testing.T) *testEngine {
 	p.Position(after.Term, after.LastTerm, after.LastIndex)
 	for _, id := range []fabric.MemberID{1, 2} {
 		p.meet(id)
-		p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Rollback: true})
+		p.Handshake(p.now(), id, 1, Features{Rows: true, Native: true, Rollback: true})
 	}
 	p.elect(1, 2, 3)
 	p.Take()

@@ -83,7 +83,7 @@ func newBulkEngine(t testing.TB, self fabric.MemberID, peers ...fabric.MemberID)
 // meet adds a peer that is connected over udp and stream.
 func (p *testEngine) meet(id fabric.MemberID) {
 	p.AddPeer(p.now(), id, false)
-	p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Proposals: true, Ordered: true})
+	p.Handshake(p.now(), id, 1, Features{Rows: true, Native: true, Ordered: true})
 	p.Proposals.Authenticated(id, 1)
 	p.Link(p.now(), id, stream, true)
 	p.Link(p.now(), id, udp, true)

@@ -143,8 +143,7 @@ func (o Options) Config(p Process) Config {
 func (o Options) Features(certified bool) Features {
 	return Features{
 		Rows:         true,
-		Elections:    true,
-		Proposals:    true,
+		Native:       true,
 		QuorumReads:  o.QuorumReads,
 		EarlyCommit:  o.EarlyCommit,
 		EarlyAnswers: o.EarlyAnswers,

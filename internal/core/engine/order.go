@@ -160,7 +160,7 @@ func (o *Order) gone(id fabric.MemberID) {
 func (o *Order) setVoters(cfg viewchange.Config, mixed bool) (changed bool, err error) {
 	changed = mixed != o.mixed
 	o.mixed = mixed
-	if o.endpoint == nil || cfg.Epoch == 0 || cfg.Epoch == o.endpoint.Barrier().Config().Epoch {
+	if o.endpoint == nil || cfg.Epoch == 0 || cfg.Epoch == o.endpoint.ViewChange().Config().Epoch {
 		return changed, nil
 	}
 	return true, o.endpoint.SetConfig(o.instant, cfg)
@@ -225,7 +225,7 @@ func (o *Order) take() *orderOutput {
 
 // knowsView reports whether o.view is up to date.
 func (o *Order) knowsView() bool {
-	v, member := o.endpoint.Barrier().View()
+	v, member := o.endpoint.ViewChange().View()
 	if !member {
 		return o.view == nil
 	}

@@ -89,7 +89,7 @@ func (o *Order) deliver(event *endpoint.Event) (content audit.Hash) {
 // confirm tells the log what all members have received.
 func (o *Order) confirm() {
 	if o.endpoint != nil {
-		b := o.endpoint.Barrier()
+		b := o.endpoint.ViewChange()
 		o.log.Confirm(b.ViewID(), b.Safe())
 	}
 }
@@ -107,7 +107,7 @@ func (o *Order) compareDigests(p *peer, row *fabric.Row) error {
 		return wire.Refused(p.id, wire.RefusedOrder, "%w", err)
 	}
 
-	view := o.endpoint.Barrier().ViewID()
+	view := o.endpoint.ViewChange().ViewID()
 	last := o.compared.of(p.id)
 	if last.view != view {
 		*last = comparedDigests{view: view}

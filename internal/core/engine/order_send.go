@@ -172,7 +172,7 @@ func (o *Order) reasonNotToHold(p *peer, m *raftpb.Message) BypassReason {
 // whether p is a voter.
 func (o *Order) mayBeInView(p *peer) bool {
 	if o.view == nil {
-		return slices.Contains(o.endpoint.Barrier().Voters(), p.id)
+		return slices.Contains(o.endpoint.ViewChange().Voters(), p.id)
 	}
 	return rankIn(o.view, p.id) >= 0
 }
@@ -189,7 +189,7 @@ func (o *Order) obstacle() BypassReason {
 		return BypassMixed
 	case o.view == nil:
 		return BypassNoView
-	case !o.endpoint.Barrier().CanSend():
+	case !o.endpoint.ViewChange().CanSend():
 		return BypassViewChange
 	case !o.isTurnGranted() || o.endpoint.Stalled():
 		return BypassStalled
@@ -201,7 +201,7 @@ func (o *Order) obstacle() BypassReason {
 
 // isTurnGranted reports whether all members can deliver the frames of this member's last turn.
 func (o *Order) isTurnGranted() bool {
-	return !o.endpoint.Barrier().Safe().Before(o.turn)
+	return !o.endpoint.ViewChange().Safe().Before(o.turn)
 }
 
 // bypass counts a message of an ordered kind that is sent directly.
@@ -262,7 +262,7 @@ func (o *Order) carriesLarge(p *peer) bool {
 	if seq == 0 {
 		return false
 	}
-	return o.endpoint.Barrier().Lacks(rankIn(o.view, p.id), rankIn(o.view, o.cfg.Self), seq)
+	return o.endpoint.ViewChange().Lacks(rankIn(o.view, p.id), rankIn(o.view, o.cfg.Self), seq)
 }
 
 func isLarge(m *raftpb.Message) bool { return wire.EntriesSize(m) >= largeAppend }
@@ -366,7 +366,7 @@ func (o *Order) release(h heldMessage, reason BypassReason) {
 
 // sendUnsent passes as many of the unsent messages to the endpoint as it takes.
 func (o *Order) sendUnsent() {
-	if len(o.unsent) == 0 || o.view == nil || o.windowFull || !o.endpoint.Barrier().CanSend() {
+	if len(o.unsent) == 0 || o.view == nil || o.windowFull || !o.endpoint.ViewChange().CanSend() {
 		return
 	}
 
@@ -418,7 +418,7 @@ func (o *Order) markSent(n int, seq uint64) {
 
 // send sends a frame in this member's turn, which it opens if necessary.
 func (o *Order) send(class fabric.Class, body []byte) (seq uint64, err error) {
-	if !o.endpoint.Barrier().InTurn() {
+	if !o.endpoint.ViewChange().InTurn() {
 		if err := o.openTurn(); err != nil {
 			return 0, err
 		}
@@ -444,7 +444,7 @@ func (o *Order) sendFrame(class fabric.Class, body []byte) (seq uint64, err erro
 		return 0, err
 	}
 
-	generation := o.endpoint.Barrier().Self().Generation
+	generation := o.endpoint.ViewChange().Self().Generation
 	o.sentFrames = append(o.sentFrames, sentFrame{generation: generation, seq: seq, body: body})
 	return seq, nil
 }

@@ -51,7 +51,7 @@ func (p *testEngine) inView() {
 		if p.Take().Save != nil {
 			p.Saved(p.now())
 		}
-		if _, is := p.endpoint.Barrier().View(); is {
+		if _, is := p.endpoint.ViewChange().View(); is {
 			return
 		}
 		if p.at > end {

@@ -83,7 +83,7 @@ func TestWaitForMissingProposalEnds(t *testing.T) {
 		},
 		"the receiver has restarted": {
 			event: func(leader, follower *testEngine) {
-				follower.Handshake(follower.now(), 1, 2, Features{Proposals: true, Attempts: true})
+				follower.Handshake(follower.now(), 1, 2, Features{Native: true, Attempts: true})
 				leader.sequenceFrames(follower.framesFor(4)...)
 			},
 			want: []byte{2, 3, 4},

@@ -108,7 +108,7 @@ func newProposals(env *env, retries *Retries) *Proposals {
 // The ticket is 0 if m cannot be tracked, in which case it is sent once and without a number.
 func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.ProposalHeader) {
 	// A resent copy could not be deduplicated.
-	if p.incarnation == 0 || !p.features.Proposals {
+	if p.incarnation == 0 || !p.features.Native {
 		return 0, first
 	}
 
@@ -249,7 +249,7 @@ type routeWait struct {
 // awaitsRoute reports whether the proposals for p wait for its lost route, and do not yet fall back to rafthttp.
 func (q *Proposals) awaitsRoute(p *peer) bool {
 	// A peer that has restarted as stock etcd will never have a route.
-	return q.cfg.Rafthttp && p.features.Proposals && !p.hasRoute() && q.now < p.routeWait.until
+	return q.cfg.Rafthttp && p.features.Native && !p.hasRoute() && q.now < p.routeWait.until
 }
 
 // routeLost begins the wait for a route to p.

@@ -129,7 +129,7 @@ func TestLostProposalIsResent(t *testing.T) {
 	for name, ends := range map[string]func(e *testEngine, f *Frame){
 		"acknowledged": func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
 		"peer restarted": func(e *testEngine, f *Frame) {
-			e.Handshake(e.now(), 2, 2, Features{Proposals: true})
+			e.Handshake(e.now(), 2, 2, Features{Native: true})
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
 		"proposal expired": func(e *testEngine, f *Frame) {

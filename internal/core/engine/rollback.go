@@ -184,9 +184,9 @@ func (r *Rollback) takeAbstention() string {
 
 	switch {
 	case r.query.open:
-		return "rollback check"
+		return election.ReasonRollbackCheck
 	case r.loss.pending:
-		return "rolled back"
+		return election.ReasonRolledBack
 	}
 	return ""
 }
@@ -235,7 +235,7 @@ func (r *Rollback) setAbsent(p *peer, absent bool) {
 	a.firstRefusal = 0
 
 	switch {
-	case !isStock(p):
+	case !lacksDetection(p):
 		a.campaignsBy = 0
 	case !absent && a.campaignsBy == 0:
 		a.campaignsBy = r.now + campaignsWithin*r.cfg.RaftTimeout
@@ -258,9 +258,9 @@ func (r *Rollback) routeChanged(p *peer) {
 	}
 }
 
-// isStock reports whether p lacks rollback detection, as unmodified etcd does, and so cannot answer
+// lacksDetection reports whether p lacks rollback detection, as unmodified etcd does, and so cannot answer
 // the query.
-func isStock(p *peer) bool { return p.featuresKnown && !p.features.Rollback }
+func lacksDetection(p *peer) bool { return p.featuresKnown && !p.features.Rollback }
 
 // owesAnswer reports whether p has not answered the query although it may be able to.
 func (r *Rollback) owesAnswer(p *peer) bool {

@@ -66,7 +66,7 @@ func (r *Rollback) incoming(m *raftpb.Message) (fatal bool) {
 // observeStockLeader processes a leader's message if that leader cannot answer the query.
 func (r *Rollback) observeStockLeader(m *raftpb.Message) {
 	p := r.peers.get(sender(m))
-	if p == nil || !isStock(p) || m.GetTerm() < r.position.Term {
+	if p == nil || !lacksDetection(p) || m.GetTerm() < r.position.Term {
 		return
 	}
 

@@ -108,7 +108,7 @@ func (r *Rollback) notePeerTerm(from fabric.MemberID, m *raftpb.Message) {
 	// its previous incarnation. With Config.Fallback, no message of a stock peer comes this way.
 	h := r.histories.of(from)
 	current := h.incarnation != 0 && h.incarnation == p.incarnation
-	fromStock := isStock(p) && !r.cfg.Fallback
+	fromStock := lacksDetection(p) && !r.cfg.Fallback
 	if !current && !fromStock {
 		return
 	}

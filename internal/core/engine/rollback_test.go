@@ -71,7 +71,7 @@ func newDetectingEngine(t *testing.T, start wire.LogPosition) *testEngine {
 
 	for _, id := range []fabric.MemberID{1, 2} {
 		p.meet(id)
-		p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Rollback: true})
+		p.Handshake(p.now(), id, 1, Features{Rows: true, Native: true, Rollback: true})
 	}
 	p.elect(1, 2, 3)
 	p.Take()
@@ -329,7 +329,7 @@ func TestStockFollowerThatIsUpgradedWhileItLagsIsNotReported(t *testing.T) {
 	lagging := wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 38}
 	p.delivers(newMessage(raftpb.MsgAppResp, 1, 3, 5, func(m *raftpb.Message) { m.Index = &lagging.LastIndex }))
 
-	p.Handshake(p.now(), 1, 1, Features{Rows: true, Elections: true, Rollback: true})
+	p.Handshake(p.now(), 1, 1, Features{Rows: true, Native: true, Rollback: true})
 	p.receiveRollbackRow(1, 1, wire.RollbackSection{Querying: true, Position: lagging, Start: lagging})
 	if got := p.rollbackEvents(); len(got) > 0 {
 		t.Errorf("got events %v, want none", got)
@@ -386,7 +386,7 @@ func TestEarlyMessageFromRestartedPeerIsNotMistakenForDiskRollback(t *testing.T)
 		version := uint64(1)
 		if former {
 			p.receiveRollbackRow(1, version, wire.RollbackSection{Position: before, Start: before})
-			p.Handshake(p.now(), 1, 2, Features{Rows: true, Elections: true, Rollback: true})
+			p.Handshake(p.now(), 1, 2, Features{Rows: true, Native: true, Rollback: true})
 		}
 		p.delivers(vote(1, 6, 5, 139))
 		sections := (&wire.RollbackSection{

@@ -291,5 +291,5 @@ func (r *Rollback) isExempt(id fabric.MemberID) bool {
 // cannotAnswer reports whether a member is known to run, but to be unable to answer the query.
 func (r *Rollback) cannotAnswer(id fabric.MemberID) bool {
 	p := r.peers.get(id)
-	return p != nil && (isStock(p) || r.query.answers.of(id).refuses)
+	return p != nil && (lacksDetection(p) || r.query.answers.of(id).refuses)
 }

@@ -41,7 +41,7 @@ func (r *rows) absorb(p *peer, m *raftpb.Message) bool {
 func (r *rows) sendToAll(urgent bool) {
 	for _, p := range r.peers.all {
 		// A peer that has dialed this member expects its rows, even if it cannot be dialed in return.
-		expectsRows := p.features.Elections || p.unproven
+		expectsRows := p.features.Native || p.unproven
 		if p.paused || !expectsRows {
 			continue
 		}

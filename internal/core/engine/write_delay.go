@@ -96,7 +96,7 @@ func (d *WriteDelay) awaitsRoute() bool {
 	if p == nil || p.hasRoute() {
 		return false
 	}
-	return !p.featuresKnown || p.features.Proposals
+	return !p.featuresKnown || p.features.Native
 }
 
 // CaughtUp returns the time by which this member will have processed the input that arrived while

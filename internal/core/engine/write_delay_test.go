@@ -80,7 +80,7 @@ func TestFirstProposalWaitsForConnectionToLeader(t *testing.T) {
 	} {
 		e := newTestEngine(t, 1, arbitrated)
 		e.AddPeer(e.now(), 2, false)
-		e.Handshake(e.now(), 2, 1, Features{Proposals: true})
+		e.Handshake(e.now(), 2, 1, Features{Native: true})
 		e.send(message(raftpb.MsgAppResp, 1, 2, 7))
 		if e.WriteDelay.MayPropose() {
 			t.Errorf("%s: MayPropose() = true during the handshake", name)

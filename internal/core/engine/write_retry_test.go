@@ -25,7 +25,7 @@ func newAttemptEngine(t *testing.T, self fabric.MemberID) *testEngine {
 		c.ProposalID = func(e *raftpb.Entry) uint64 { return uint64(e.Data[0]) }
 	}, peers...)
 	for _, id := range peers {
-		p.Handshake(p.now(), id, 1, Features{Proposals: true, Attempts: true})
+		p.Handshake(p.now(), id, 1, Features{Native: true, Attempts: true})
 	}
 	p.follows(1, 5)
 	return p

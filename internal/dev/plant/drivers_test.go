@@ -536,14 +536,16 @@ var driverBugs = []driverBug{
 	},
 	{
 		name: "pacing keeps writes beyond a transfer",
-		file: "internal/etcd/guard/pace.go",
+		file: "internal/etcd/pace/pace.go",
 		old:  " && status.LeadTransferee == raft.None",
 		new:  "",
-		test: "TestWritesForwardedDuringFailedTransferAreNeverAppended",
+
+		test:    "TestWritesForwardedDuringFailedTransferAreNeverAppended",
+		testDir: "internal/etcd/guard",
 	},
 	{
 		name: "an expired write leaves pacing for raft",
-		file: "internal/etcd/guard/pace.go",
+		file: "internal/etcd/pace/pace.go",
 		old:  "n.renewed) {\n\t\t\treturn false",
 		new:  "n.renewed) {\n\t\t\treturn true",
 		test: "TestWaitingProposalsExpireWithoutError",
@@ -677,8 +679,8 @@ var driverBugs = []driverBug{
 	{
 		name: "the server bypasses the guard",
 		file: "raftdv/etcdhook/node.go",
-		old:  "guard.Pace(m.node,",
-		new:  "guard.Pace(n,",
+		old:  "pace.Wrap(m.node,",
+		new:  "pace.Wrap(n,",
 		test: "TestConnectedNodeHoldsChangeBehindUnappliedOne",
 	},
 	{

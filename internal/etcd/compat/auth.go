@@ -172,7 +172,7 @@ func (fb *fallback) authenticatePost(m *raftpb.Message, from fabric.MemberID) (p
 		return false, nil
 	}
 
-	want := l.peer.Links.ExpectedProof(proofPurpose, transport.FeatureAuthenticatedPosts)
+	want := l.peer.Links.ExpectedProof(proofPurpose)
 	if want == nil {
 		return false, nil
 	}

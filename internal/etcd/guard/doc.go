@@ -3,5 +3,4 @@
 // [Node] holds back member changes and campaigns while the configuration is two changes old, and snapshots
 // while a change is unapplied. It also postpones a transfer of leadership until the successor has caught up.
 // [ProposeOnce] confines a decision of the leader to the term in which it was made.
-// [Pace] keeps a burst of proposals from stalling the leader's raft loop.
 package guard

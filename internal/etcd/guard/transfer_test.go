@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/dev/bubble"
+	"github.com/raftdv/dv/internal/etcd/pace"
 )
 
 const (
@@ -186,11 +187,11 @@ func TestPostponedTransferBeginsOnlyIfStillWanted(t *testing.T) {
 func TestWritesForwardedDuringFailedTransferAreNeverAppended(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := newBusyLeader(t, true, 0)
-		l.node = Pace(l.node, func() time.Duration { return 0 })
+		l.node = pace.Wrap(l.node, func() time.Duration { return 0 })
 		l.transfer(t.Context())
 		last := l.lastIndex()
 
-		large := make([]byte, maxReadyBytes)
+		large := make([]byte, pace.MaxReadyBytes)
 		l.forward(l.node.Status().GetTerm(), slices.Repeat([][]byte{large}, 4*testElectionTicks)...)
 		l.run(2 * testElectionTimeout)
 

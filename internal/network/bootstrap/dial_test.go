@@ -202,8 +202,8 @@ func TestBothMembersComputeSameAuthenticationProof(t *testing.T) {
 		members := startMembers(t, options{}, options{})
 		a, b := members[0].peer(2), members[1].peer(1)
 		poll.Until(t, "both members have dialed", func() bool { return a.Dialed() && b.Dialed() })
-		if shown := a.Proof("post"); shown == nil || string(shown) != string(b.ExpectedProof("post", testFeatures)) ||
-			string(shown) == string(b.ExpectedProof("other", testFeatures)) {
+		if shown := a.Proof("post"); shown == nil || string(shown) != string(b.ExpectedProof("post")) ||
+			string(shown) == string(b.ExpectedProof("other")) {
 			t.Error("Proof does not match ExpectedProof, or does not depend on the purpose")
 		}
 	})

@@ -286,13 +286,13 @@ func (p *Peer) Proof(purpose string) []byte {
 
 // ExpectedProof returns the value that an authentic request from the peer carries, that is, what
 // Proof returns in the peer process that last responded to a dial. It returns nil if there is no
-// such process, or if it lacks the feature by which a peer promises to send such proofs.
-func (p *Peer) ExpectedProof(purpose string, feature uint64) []byte {
+// such process.
+func (p *Peer) ExpectedProof(purpose string) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	s := p.in
-	if s == nil || s.theirs.Features&feature == 0 {
+	if s == nil {
 		return nil
 	}
 	return proof(s.token, uint64(p.id), uint64(p.l.cfg.ID), s.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))

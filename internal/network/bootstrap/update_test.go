@@ -88,13 +88,13 @@ func TestSessionKeysChangeOnlyAfterNewPeerURLResponds(t *testing.T) {
 			key, post := sharedKey(t, a, b, nil), b.peer(a.id).Proof("post")
 
 			p.Update(mustURLs("http://127.0.0.1:1"))
-			if !bytes.Equal(sharedKey(t, a, b, nil), key) || !bytes.Equal(p.ExpectedProof("post", testFeatures), post) {
+			if !bytes.Equal(sharedKey(t, a, b, nil), key) || !bytes.Equal(p.ExpectedProof("post"), post) {
 				t.Error("keys or proofs changed before the peer responded at its new URL")
 			}
 
 			p.Update(mustURLs(secondURL(t, b)))
 			sharedKey(t, a, b, key)
-			if now := p.ExpectedProof("post", testFeatures); bytes.Equal(now, post) || !bytes.Equal(now, b.peer(a.id).Proof("post")) {
+			if now := p.ExpectedProof("post"); bytes.Equal(now, post) || !bytes.Equal(now, b.peer(a.id).Proof("post")) {
 				t.Error("posts are not checked against the new token")
 			}
 		})

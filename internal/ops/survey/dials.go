@@ -29,8 +29,8 @@ func (f *dialFault) title(to ...*Member) string {
 	return fmt.Sprintf("%s cannot open new connections to %s", f.from.Label(), list(to))
 }
 
-// dialFault returns the fault that from reports about its connections to another member, or nil. Stock etcd and
-// older versions of etcd-dv report none.
+// dialFault returns the fault that from reports about its connections to another member, or nil. Stock etcd
+// reports none.
 func (a *Assessment) dialFault(from, to *Member) *dialFault {
 	p := from.Peer(to)
 	if p == nil || (p.NewConnectionError == "" && !a.isOutdated(p)) {

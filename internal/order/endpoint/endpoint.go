@@ -150,9 +150,9 @@ func New(cfg Config, saved []byte, now Instant) (*Endpoint, error) {
 	return e, nil
 }
 
-// Barrier returns the underlying barrier state machine. The caller may query it, but all inputs must
-// go through the Endpoint.
-func (e *Endpoint) Barrier() *viewchange.Core { return e.core.barrier }
+// ViewChange returns the state machine that changes the views. The caller may query it, but all inputs
+// must go through the Endpoint.
+func (e *Endpoint) ViewChange() *viewchange.Core { return e.core.barrier }
 
 // updatePeers synchronizes the peers and the failure detector with the barrier's peer list.
 func (e *Endpoint) updatePeers() {

@@ -86,7 +86,7 @@ func TestIdleMemberIsNotMistakenForStalledDisk(t *testing.T) {
 	for range 20 { // wait for the member's turn to propose
 		a := e.Take(now)
 		saves = saves || a.Save != nil
-		if e.Barrier().DiskStalled() {
+		if e.ViewChange().DiskStalled() {
 			t.Fatal("DiskStalled() = true before the write had time to complete")
 		}
 		now.Mono, now.Clock.Nanos = now.Mono+time.Millisecond, now.Clock.Nanos+int64(time.Millisecond)

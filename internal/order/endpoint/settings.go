@@ -3,7 +3,6 @@ package endpoint
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/raftdv/dv/internal/base/errlist"

@@ -1,4 +1,4 @@
-package guard
+package pace
 
 import (
 	"context"
@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// maxReadyBytes is the size of the large proposals that a leader accepts in one iteration of its raft
+	// MaxReadyBytes is the size of the large proposals that a leader accepts in one iteration of its raft
 	// loop. A slow disk writes that well within an election timeout.
-	maxReadyBytes = 16 << 20
+	MaxReadyBytes = 16 << 20
 	// maxSmallEntry is the size up to which an entry is not paced. If it was forwarded, it still waits
 	// behind the large entries of the same peer.
 	maxSmallEntry = 16 << 10
@@ -23,14 +23,14 @@ const (
 	maxSyncTime = 400 * time.Millisecond
 )
 
-// Pace returns a node that spreads a burst of large proposals over several Readys.
+// Wrap returns a node that spreads a burst of large proposals over several Readys.
 //
 // Raft would put the whole burst into one Ready, and the leader sends no heartbeat until it has written
 // that. Followers that have received the burst, or as much of it as raft lets be in flight, would then
 // replace the leader.
 //
 // syncTime returns how long the recent writes to the WAL have taken.
-func Pace(n raft.Node, syncTime func() time.Duration) raft.Node {
+func Wrap(n raft.Node, syncTime func() time.Duration) raft.Node {
 	return &pacedNode{
 		Node:     n,
 		syncTime: syncTime,
@@ -49,7 +49,7 @@ type pacedNode struct {
 	ownTurn turn
 	turn    turn
 
-	used    atomic.Int64  // the part of maxReadyBytes that this iteration has used
+	used    atomic.Int64  // the part of MaxReadyBytes that this iteration has used
 	renewed chan struct{} // signaled when used is reset
 }
 
@@ -113,7 +113,7 @@ func (n *pacedNode) reserve(ctx context.Context, size int) bool {
 	}
 	defer n.turn.release()
 
-	for n.used.Load() >= maxReadyBytes && n.syncTime() <= maxSyncTime && n.replicates() {
+	for n.used.Load() >= MaxReadyBytes && n.syncTime() <= maxSyncTime && n.replicates() {
 		if !chans.Await(ctx, n.renewed) {
 			return false
 		}

@@ -1,4 +1,4 @@
-package guard
+package pace
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 
 const (
 	largeEntry      = 1 << 20
-	entriesPerReady = maxReadyBytes / largeEntry
+	entriesPerReady = MaxReadyBytes / largeEntry
 )
 
 // A recordingNode is the leader of the given number of members. It accepts every proposal until it is stopped.
@@ -31,7 +31,7 @@ type recordingNode struct {
 
 func newPacedNode(members int) (raft.Node, *recordingNode) {
 	inner := &recordingNode{members: members, accepted: make(chan uint64, 10*entriesPerReady)}
-	return Pace(inner, func() time.Duration { return inner.latency }), inner
+	return Wrap(inner, func() time.Duration { return inner.latency }), inner
 }
 
 func (n *recordingNode) Propose(ctx context.Context, _ []byte) error {
@@ -140,7 +140,7 @@ func TestForwardedProposalDoesNotWaitForWholeBurstAtLeader(t *testing.T) {
 
 		// The next Ready has room for only two entries.
 		paced := n.(*pacedNode)
-		paced.used.Store(maxReadyBytes - 2*largeEntry)
+		paced.used.Store(MaxReadyBytes - 2*largeEntry)
 		paced.renewed <- struct{}{}
 		if got := inner.take(); len(got) != 2 || !slices.Contains(got, 2) {
 			t.Errorf("raft has received proposals from %v, want one of each member", got)
