@@ -1,7 +1,7 @@
 version: "2"
 
 run:
-  build-tags: [e2e, long]
+  build-tags: [apidiff, e2e, long]
 
 linters:
   default: standard # errcheck, govet, ineffassign, staticcheck, unused

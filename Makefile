@@ -119,8 +119,10 @@ PATCHED  := ./cmd/etcd-dv ./internal/etcd/patch/...
 LIST_DIRS := go list -tags e2e,long,patched -f '{{.Dir}}'
 
 check: export GOGC ?= 400
-check: ## Run the linters and check generated code and repository rules
+check: ## Run the linters and check compatibility, generated code and repository rules
 	go test -count=1 ./internal/dev/archtest
+	go test -count=1 -tags apidiff -run Released ./internal/dev/released ./cmd/raftdv ./raftdv/etcdhook
+	go test -C integration -count=1 -run Released ./cmd/raftdv-lab
 	go mod tidy -diff
 	@# Both runs in the root module have the same tags, so that the linter analyzes its dependencies once.
 	$(LINT) run --build-tags patched $$($(LIST_DIRS) ./... | grep -vxF "$$($(LIST_DIRS) $(PATCHED))")
