@@ -82,7 +82,11 @@ func openStateDir(dir string, clusterID, member uint64) (*stateDir, error) {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		d.close()
 		return nil, fmt.Errorf("read %s: %w", d.file, err)
-	case d.ClusterID != clusterID || d.Member != member:
+	case d.ClusterID != clusterID && d.Member == member:
+		d.close()
+		return nil, fmt.Errorf("Config.Dir %s belongs to member %v of cluster %d, not of cluster %d: correct the ClusterID",
+			dir, fabric.MemberID(member), d.ClusterID, clusterID)
+	case d.Member != member:
 		d.close()
 		return nil, fmt.Errorf("Config.Dir %s belongs to member %v of cluster %d, not to member %v of cluster %d: "+
 			"give each member its own directory",

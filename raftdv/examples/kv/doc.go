@@ -23,9 +23,10 @@
 //
 // Prometheus can scrape /debug/metrics, and "raftdv status" takes the addresses in --listen as its endpoints.
 //
-// If a majority is lost for good, stop all members, and run a survivor's command once with --recover. That member
-// becomes the only voter of a new cluster. Start it with the --cluster-id that it prints, and add the others again,
-// each with that flag, --join and an empty directory.
+// If a majority is lost for good, a survivor can become the only voter of a new cluster. Acknowledged writes that it
+// lacks are lost. Stop all members and copy their directories. Run each survivor's command with --log-end, and then
+// that of the one with the highest term and index once with --recover. Start it with the --cluster-id that this
+// prints, and add the others again, each with that flag, --join and an empty directory.
 //
 // Package [github.com/raftdv/dv/fabric/mesh/examples/netflags] describes the flags for shared memory, RDMA
 // and TLS. This shows which fabric reaches each peer:

@@ -205,13 +205,17 @@ func testRecovery(t *testing.T, leads bool) {
 	}
 
 	o := survivor.options
-	o.network.Listener = c.listen(o.id)
+	if term, index, err := logEnd(o); err != nil || term == 0 || index != survivor.applied {
+		t.Errorf("the log ends at index %d of term %d, want index %d; the error is %v", index, term, survivor.applied, err)
+	}
+	if _, err := recoverMember(options{id: lost[0].id, dir: o.dir}); err == nil {
+		t.Fatal("another member recovers from the survivor's directory")
+	}
+
 	clusterID, err := recoverMember(o)
 	must(t, err)
-	o.network.Listener = c.listen(o.id)
-	if m, err := startMember(o); err == nil {
-		m.stop()
-		t.Fatal("the survivor starts with the old cluster's ID")
+	if _, err := startMember(o); err == nil || !strings.Contains(err.Error(), fmt.Sprint("--cluster-id=", clusterID)) {
+		t.Fatalf("a start with the old cluster's ID returns %v, want an error that names the new one", err)
 	}
 
 	o.network.ClusterID = clusterID

@@ -19,6 +19,7 @@ var (
 	stateBucket   = []byte("state")
 	hardStateKey  = []byte("hard-state")
 	snapshotKey   = []byte("snapshot")
+	ownerKey      = []byte("owner")
 )
 
 // lockTimeout is how long openLog waits for another process to close the file.
@@ -65,6 +66,17 @@ func (l *log) load(tx *bolt.Tx) error {
 		return err
 	}
 	return l.remember(&rd)
+}
+
+// An owner identifies the member to which a log belongs.
+type owner struct{ Member, Cluster uint64 }
+
+func (o owner) put(tx *bolt.Tx) error { return tx.Bucket(stateBucket).Put(ownerKey, encode(o)) }
+
+// owner returns the owner that has been recorded, if any.
+func (l *log) owner() (o owner, ok bool) {
+	err := l.db.View(func(tx *bolt.Tx) error { return decode(tx.Bucket(stateBucket).Get(ownerKey), &o) })
+	return o, err == nil
 }
 
 // save returns once the snapshot, entries and hard state of rd are on stable storage.

@@ -44,6 +44,7 @@ func run() error {
 	cluster := flag.String("cluster", "http://127.0.0.1:12379", "comma-separated peer URLs of the members 1, 2, and so on")
 	clusterID := flag.Uint64("cluster-id", 0x1000, "ID of the cluster")
 	recovers := flag.Bool("recover", false, "make this member the only voter of a new cluster, and exit")
+	printsEnd := flag.Bool("log-end", false, "print the term and index of the last log entry, and exit")
 	listen := flag.String("listen", "127.0.0.1:12380", "address to listen on for client requests")
 	networkFlags := netflags.Register(flag.CommandLine)
 	flag.Parse()
@@ -60,6 +61,13 @@ func run() error {
 	network.ClusterID = *clusterID
 	o.network = network
 
+	if *printsEnd {
+		term, index, err := logEnd(o)
+		if err == nil {
+			fmt.Printf("term %d, index %d\n", term, index)
+		}
+		return err
+	}
 	if *recovers {
 		id, err := recoverMember(o)
 		if err == nil {

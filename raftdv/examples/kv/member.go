@@ -61,6 +61,8 @@ type write struct {
 
 var errLastVoter = errors.New("the last member cannot be removed")
 
+func (o options) owner() owner { return owner{Member: o.id, Cluster: o.network.ClusterID} }
+
 func (o options) logFile() string { return filepath.Join(o.dir, "log.db") }
 func (o options) nodeDir() string { return filepath.Join(o.dir, "raftdv") }
 
@@ -122,7 +124,11 @@ func (m *member) startNode() (*raftdv.Node, error) {
 		QuorumReads: true,
 		EarlyCommit: true,
 	}
-	if last, _ := m.log.LastIndex(); last > 0 || m.join {
+	last, _ := m.log.LastIndex()
+	if o, ok := m.log.owner(); ok && last > 0 && o != m.owner() {
+		return nil, fmt.Errorf("%s is that of a member with --id=%d --cluster-id=%d", m.dir, o.Member, o.Cluster)
+	}
+	if last > 0 || m.join {
 		return raftdv.RestartNode(c, cfg)
 	}
 
@@ -140,6 +146,10 @@ func (m *member) stop() {
 
 // run is the Ready loop. It returns the reason why the member has stopped.
 func (m *member) run() error {
+	if err := m.log.db.Update(m.owner().put); err != nil {
+		return fmt.Errorf("write the log: %w", err)
+	}
+
 	for {
 		select {
 		case rd := <-m.node.Ready():
