@@ -98,8 +98,8 @@
 // does an etcd cluster, with the same exit statuses and --ok-to-stop. Pass the URLs of all members in --endpoints.
 // Package [github.com/raftdv/dv/raftdv/admin] serves the same state over gRPC.
 //
-// To judge its disk, a Node syncs a small file in Config.Dir every 2s. It also reports a hung disk if the program
-// holds a Ready for 0.7s. Health moves no leadership, but elections prefer a healthy member. The command
+// To judge its disk, a Node syncs a small file in Config.Dir every 2s. It also reports a hung disk if that fails, or if
+// the program holds a Ready for 0.7s. Health moves no leadership, but elections prefer a healthy member. The command
 // sends no test write, so it misses a stuck program until the next Ready, and one that stalls after Advance. Its
 // --wait should be a minute or more, because a Node tests new connections only every 30s.
 //
@@ -113,7 +113,8 @@
 //  2. Without starting a Node, apply its whole log, also beyond the commit index, but skip configuration changes.
 //  3. Replace its log with a snapshot of that state, whose ConfState has the survivor as the only voter. Set the
 //     commit index to the snapshot's, keep the term, and empty Config.Dir.
-//  4. Call RestartNode with a new Network.ClusterID, which shuts the old members out.
+//  4. Call RestartNode with a new Network.ClusterID, which shuts the old members out. Unset Config.Fallback,
+//     or shut them out of your own transport too.
 //  5. Add the other members, each with an empty Storage and Config.Dir.
 //
 // # Limits

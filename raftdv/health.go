@@ -1,6 +1,8 @@
 package raftdv
 
 import (
+	"time"
+
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -14,6 +16,12 @@ type healthProgram Node
 func (p *healthProgram) Measure(local *health.Local) {
 	local.Applied = p.cluster.members().Applied
 	local.Committed = local.Applied
+
+	// A member whose program holds a Ready replicates nothing, just as if its disk hung. The time is not that of a
+	// sync, because the program may also apply entries.
+	if offered, ok := p.offered.Get(); ok {
+		local.Disk.Blocked = max(local.Disk.Blocked, time.Since(offered))
+	}
 }
 
 func (*healthProgram) Judged(transport.Judgment) {}

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport"
@@ -44,6 +45,7 @@ type Node struct {
 	ready       chan raft.Ready
 	advanced    chan struct{}
 	outstanding atomic.Pointer[raft.Ready] // the Ready for which Advance is due, or nil
+	offered     timing.Instant             // when that Ready was offered to the program
 	readmitted  chan struct{}              // signaled when a removed member has been readmitted
 	catchingUp  chan struct{}              // holds a value while catchUp runs
 

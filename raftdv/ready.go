@@ -235,10 +235,8 @@ func (n *Node) deliver(rd raft.Ready) error {
 		return nil
 	}
 
-	// A member whose program holds a Ready replicates nothing, just as if its disk hung. The time is not that of a
-	// sync, because the program may also apply entries.
-	n.transport.BeginWrite()
-	defer n.transport.EndWrite(false)
+	n.offered.Set(time.Now())
+	defer n.offered.Clear()
 
 	// The Ready is recorded before it is sent, because the program may call Advance at once.
 	n.outstanding.Store(&rd)

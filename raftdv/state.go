@@ -1,9 +1,27 @@
 package raftdv
 
-import "github.com/raftdv/dv/raftdv/status"
+import (
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/status"
+)
 
 // State returns the current state of the node's transport. [status.DebugHandler] serves it over HTTP.
-func (n *Node) State() status.Member { return n.transport.State() }
+func (n *Node) State() status.Member {
+	s := n.transport.State()
+	h := s.Health
+
+	switch {
+	case n.Err() != nil:
+		// A program may go on serving the state, but the health is no longer updated.
+		s.Health = &status.Health{Node: true, Members: []status.MemberHealth{}}
+	case h.Leader == s.Member:
+		// A single voter sends no message from which the transport could tell its role and term.
+		raftStatus := n.raft.Status()
+		h.Leader = fabric.MemberID(raftStatus.Lead)
+		h.Term = raftStatus.GetTerm()
+	}
+	return s
+}
 
 // LastEvent returns the number of the node's most recent event, or 0 if there has been none.
 func (n *Node) LastEvent() uint64 { return n.transport.LastEvent() }

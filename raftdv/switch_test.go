@@ -21,6 +21,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // founders lists the members that every switchCluster has from its start.
@@ -573,6 +574,29 @@ func TestNodeStartsWithDirThatMissedChanges(t *testing.T) {
 		c.cfg.Fallback = false
 		c.restartAs(1, withNode)
 		c.awaitService()
+	})
+}
+
+func TestOnlyTheLeaderCallsAPlainMemberUnreachable(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newSwitchCluster(t, switchSetups["single loop and all features"])
+		defer c.close()
+		c.found(plainRaft)
+		c.restartAs(1, withNode)
+		c.makeLeader(c.member(2))
+
+		check := func(want status.Cause) {
+			t.Helper()
+			time.Sleep(10 * time.Second)
+			if m := c.member(1).node.(*raftdv.Node).State().Health.Members[2]; m.Cause != want || !m.Unmeasured {
+				t.Errorf("member 1 reports %+v, want an unmeasured member with the cause %q", m, want)
+			}
+		}
+		check("")
+		c.makeLeader(c.member(1))
+		check("")
+		c.kill(c.member(3))
+		check(status.Unreachable)
 	})
 }
 

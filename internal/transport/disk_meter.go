@@ -25,6 +25,7 @@ const recentSyncs = 3
 type diskMeter struct {
 	mu       sync.Mutex
 	pending  [diskWriters]time.Time // when each writer began its write, or zero
+	failing  time.Time              // since when the probes have failed, or zero
 	syncs    uint64
 	syncTime time.Duration
 	lastSync time.Time                  // when the latest sync that has returned began
@@ -53,6 +54,17 @@ func (m *diskMeter) end(w diskWriter, synced bool) {
 	}
 }
 
+// noteProbe records the result of a probe.
+func (m *diskMeter) noteProbe(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil {
+		m.failing = time.Time{}
+	} else if m.failing.IsZero() {
+		m.failing = time.Now()
+	}
+}
+
 func (m *diskMeter) shortestRecent() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -64,6 +76,9 @@ func (m *diskMeter) read() health.Disk {
 	defer m.mu.Unlock()
 
 	d := health.Disk{Syncs: m.syncs, SyncTime: m.syncTime, LastSync: time.Since(m.lastSync)}
+	if !m.failing.IsZero() {
+		d.Blocked = time.Since(m.failing)
+	}
 	for _, began := range m.pending {
 		if !began.IsZero() {
 			d.Pending = max(d.Pending, time.Since(began))

@@ -46,12 +46,14 @@ func (dp *diskProber) run() {
 		dp.disk.begin(probeWriter)
 		err := writeAndSync(path)
 		dp.disk.end(probeWriter, err == nil)
+		if !dp.inEtcd() {
+			dp.disk.noteProbe(err) // In etcd, a test write shows whether the log still works.
+		}
 		dp.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.DiskProbed(now) })
 
 		if err != nil {
 			warning.Do(func() {
-				dp.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; "+
-					"check the directory's free space and permissions",
+				dp.lg.Warn("disk probe failed; check the directory's free space and permissions",
 					dp.idField(), slog.Any("error", err))
 			})
 		}

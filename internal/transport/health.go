@@ -226,6 +226,12 @@ func (r *healthReporter) describeMember(member *health.Member) status.MemberHeal
 		Applied:    member.Applied,
 	}
 
+	// Plain raft sends nothing from one follower to another.
+	mayBePlain := r.cfg.SendByProgram != nil && !member.Measured
+	if member.Unreachable && mayBePlain && r.driver.engine.Arbiter().TrustedLeader() != r.self() {
+		return m
+	}
+
 	if member.Unreachable {
 		m.Cause = status.Unreachable
 		m.Impaired = true

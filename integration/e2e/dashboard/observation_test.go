@@ -87,6 +87,9 @@ func TestBrowserCallsNoClusterHealthyFromOldAnswers(t *testing.T) {
 			if age := time.Duration(v.Now-v.Observed) * time.Millisecond; v.Verdict == survey.Healthy && age > oldest {
 				t.Fatalf("the view is healthy by answers that are %v old", age)
 			}
+			if running == 0 && v.Verdict == survey.Healthy && v.Observed > paused.UnixMilli() {
+				t.Fatal("the view is healthy by answers from after the last member was paused")
+			}
 			return v.Verdict == survey.Unavailable || v.Verdict == survey.Unknown
 		})
 		resume()

@@ -14,6 +14,7 @@ const ms = time.Millisecond
 type member struct {
 	syncTime      time.Duration
 	frozen        bool // writes do not return
+	blocked       bool // it reports Disk.Blocked for an hour
 	applyStopped  bool
 	defragmenting bool
 	damaged       bool
@@ -143,6 +144,9 @@ func (c *cluster) update(m *member) {
 	local.Disk.LastSync = c.now - m.syncBegan
 	if m.writing {
 		local.Disk.Pending = c.now - m.writeBegan
+	}
+	if m.blocked {
+		local.Disk.Blocked = time.Hour
 	}
 	for _, p := range c.members {
 		local.Links = append(local.Links, *m.links[p.id])

@@ -35,13 +35,17 @@ type Disk struct {
 	LastSync time.Duration
 	// Pending is the time since the oldest write in progress began, or zero if there is none.
 	Pending time.Duration
+	// Blocked is for how long the member has been unable to store entries, although no write may be in progress. It
+	// counts as a hung disk, but delays no probe and asks no peer for proof.
+	Blocked time.Duration
 }
 
 // A diskWatch follows the writes to the local disk.
 type diskWatch struct {
 	last Disk
-	// wait is Disk.Pending in running time.
-	wait time.Duration
+	// wait and blocked are Disk.Pending and Disk.Blocked in running time.
+	wait    time.Duration
+	blocked time.Duration
 	// samples holds the mean duration of the syncs between two updates, newest first. Missing ones are zero.
 	samples [SyncSamples]time.Duration
 	median  time.Duration
@@ -51,6 +55,7 @@ type diskWatch struct {
 
 func (w *diskWatch) observe(c *runClock, d Disk) {
 	w.wait = min(d.Pending, w.wait+c.step)
+	w.blocked = min(d.Blocked, w.blocked+c.step)
 
 	if syncs := d.Syncs - w.last.Syncs; syncs > 0 {
 		copy(w.samples[1:], w.samples[:])
@@ -71,6 +76,9 @@ func (w *diskWatch) forget() {
 }
 
 func (w *diskWatch) slow() bool { return w.median >= SlowSync }
+
+// stuckFor returns for how long the member has stored nothing that it had to.
+func (w *diskWatch) stuckFor() time.Duration { return max(w.wait, w.blocked) }
 
 func (w *diskWatch) overdue() bool { return w.wait >= overdueAfter }
 

@@ -116,7 +116,7 @@ func (m *Monitor) Update(now time.Duration, local *Local) Output {
 	m.tooSlowToLead.update(m.clock.now, m.own.Impaired.Has(DiskSlow), m.scaled(transferAfter), 0)
 
 	inDoubt := m.own.inDoubt() || m.anyPeer((*report).inDoubt)
-	working := local.Applied != previous.Applied || m.own.Lag > 0 || local.Disk.Pending > 0
+	working := local.Applied != previous.Applied || m.own.Lag > 0 || local.Disk.Pending > 0 || local.Disk.Blocked > 0
 	m.clock.busy = inDoubt || working || m.disk.undecided() || m.clock.late >= busyInterval/2
 
 	asked := m.anyPeer(func(r *report) bool { return r.doubtsDisk })
@@ -140,7 +140,7 @@ func (m *Monitor) examine(local *Local) report {
 			Lag:       saturate(committed - local.Applied),
 			ApplyWait: m.behind.wait,
 			Sync:      m.disk.median,
-			DiskWait:  m.disk.wait,
+			DiskWait:  m.disk.stuckFor(),
 			CPUWait:   m.clock.cpuWait,
 		},
 		retries:     m.cfg.Retries,
@@ -197,7 +197,7 @@ func (m *Monitor) symptoms(isLossSource bool) (s Symptoms) {
 
 	// A defragmentation stops the apply loop and saturates the disk.
 	s.addIf(Defragmenting, m.defrag.active)
-	hung := !m.defrag.active && m.disk.wait >= m.scaled(stuckAfter)
+	hung := !m.defrag.active && m.disk.stuckFor() >= m.scaled(stuckAfter)
 	s.addIf(DiskHung, m.hung.update(now, hung, 0, settle))
 
 	// The remaining measurements include the time that the member has waited for a CPU.

@@ -407,3 +407,25 @@ func FuzzSectionSurvivesARoundTrip(f *testing.F) {
 		}
 	})
 }
+
+func TestBlockedMemberCountsAsHungAndChangesNoProbes(t *testing.T) {
+	const length = 10 * idleProbeInterval
+	c := newCluster(t, 3)
+	c.idle = true
+	c.run(length)
+	blocked := c.members[2]
+	blocked.blocked = true
+	for _, m := range c.members {
+		m.probes = 0
+	}
+
+	c.run(length)
+	if cause := blocked.Own().Cause(); cause != DiskHung {
+		t.Errorf("the blocked member has the cause %v, want DiskHung", cause)
+	}
+	for _, m := range c.members {
+		if m.probes < 8 || m.probes > 10 {
+			t.Errorf("member %v has probed its disk %d times in %v, want every %v", m.id, m.probes, length, idleProbeInterval)
+		}
+	}
+}

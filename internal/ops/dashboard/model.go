@@ -207,6 +207,9 @@ func (m *model) updateMembers(before *survey.Assessment, at time.Time) {
 		h.endpoint = cmp.Or(x.Endpoint, h.endpoint)
 		if x.State != nil {
 			h.server = "etcd-dv"
+			if x.State.Health.Node {
+				h.server = "raftdv.Node"
+			}
 			h.skew = time.Duration(x.State.Skew * float64(time.Millisecond))
 		} else if x.IsStock() {
 			h.server = "stock etcd"
@@ -247,7 +250,7 @@ func (m *model) roleOf(x *survey.Member) string {
 		return roleFollower
 	case x.Running:
 		return roleRunning
-	case x.Name == "":
+	case m.current.IsUnstarted(x):
 		return roleAdded
 	case x.Cause == status.Unreachable:
 		return roleDown

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -102,6 +103,9 @@ func TestIncidentEndsOnlyWhenItIsSeenToBeOver(t *testing.T) {
 			s.silence(members...)
 		}
 	}
+	expireToken := func(s *fixture) {
+		s.answers[2] = survey.Answer{Endpoint: s.answers[2].Endpoint, Err: adminclient.ErrLogin}
+	}
 	byzantine := func(s *fixture) {
 		s.state(2).Audit = &status.Audit{Reports: []status.AuditReport{{Member: firstID, Verdict: status.VerdictExposed, Time: s.now}}}
 	}
@@ -111,6 +115,7 @@ func TestIncidentEndsOnlyWhenItIsSeenToBeOver(t *testing.T) {
 		begin, hide func(*fixture)
 	}{
 		{incident: "the quorum is lost", begin: kill(0, 1), hide: kill(2)},
+		{incident: "the quorum is lost", begin: kill(0, 1), hide: expireToken},
 		{incident: "m2: unreachable", begin: kill(2), hide: kill(0, 1)},
 		{incident: "m2: disk hung", begin: cause(status.DiskHung), hide: kill(2)},
 		{incident: "m2: disk slow", begin: cause(status.DiskSlow), hide: cause(status.StarvedOfCPU)},

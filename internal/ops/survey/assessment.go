@@ -194,7 +194,7 @@ func (a *Assessment) CheckStop(name string) error {
 	}
 
 	matches := a.named(name)
-	if len(matches) == 0 && a.isUnstarted(a.Members[0]) {
+	if len(matches) == 0 && a.IsUnstarted(a.Members[0]) {
 		return fmt.Errorf("no member is called %q yet; %s has not started", name, a.Members[0].Label())
 	}
 	if len(matches) != 1 {

@@ -42,7 +42,10 @@ func (m *Member) hears(other *Member) hearing {
 	switch {
 	case hasAccount && account.Cause == status.Unreachable:
 		return unheard
-	case hasAccount && m.State.Health.Node && m.hasLostConnection(other):
+	case hasAccount && m.State.Health.Node && m.lacksConnection(other):
+		if account.Unmeasured {
+			return unsaid // The other member may run plain raft.
+		}
 		return unheard // The account takes a moment to show an exit, and no test write reveals it.
 	case hasAccount:
 		return heard
@@ -56,11 +59,10 @@ func (m *Member) hears(other *Member) hearing {
 	return unsaid
 }
 
-// hasLostConnection reports whether m has no connection with a member that publishes its health.
-func (m *Member) hasLostConnection(other *Member) bool {
-	account, _ := accountOf(m.State, other.Member)
+// lacksConnection reports whether the transport of m says that it has no connection with another member.
+func (m *Member) lacksConnection(other *Member) bool {
 	p := m.Peer(other)
-	return p != nil && p.ActiveSince == nil && !account.Unmeasured
+	return p != nil && p.ActiveSince == nil
 }
 
 // timesOutStreams reports whether rafthttp's read timeout of five seconds takes effect in a release of etcd.

@@ -175,8 +175,8 @@ func (a *Assessment) commitIndex(leader *Member) (index uint64) {
 	return index
 }
 
-// isUnstarted reports whether an etcd member has been added, but has never run.
-func (a *Assessment) isUnstarted(m *Member) bool { return m.Name == "" && !a.nodes }
+// IsUnstarted reports whether an etcd member has been added, but has never run.
+func (a *Assessment) IsUnstarted(m *Member) bool { return m.Name == "" && !a.nodes }
 
 func isUnreachable(m *Member) bool { return m.Cause == status.Unreachable }
 
@@ -260,7 +260,7 @@ func (a *Assessment) judgeContact(m *Member) {
 
 	deaf := a.witnesses(m, unheard)
 	switch {
-	case a.isUnstarted(m):
+	case a.IsUnstarted(m):
 		m.blame(status.Unreachable, fmt.Sprintf("it was added with the peer URLs %v, but has not started", m.peerURLs))
 	case errors.Is(m.Err, ErrOtherCluster) && len(deaf) > 0:
 		m.blame(status.Unreachable, "another cluster answers at its client URL: check its flags and data directory")

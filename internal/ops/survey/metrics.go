@@ -99,7 +99,9 @@ func (m *Member) Process() Process {
 
 // Differs reports whether p and q are known to be different processes.
 func (p Process) Differs(q Process) bool {
-	return differ(p.incarnation, q.incarnation) || differ(p.startTime, q.startTime)
+	// The time of the start changes when the member's clock is set.
+	if p.incarnation > 0 && q.incarnation > 0 {
+		return p.incarnation != q.incarnation
+	}
+	return p.startTime > 0 && q.startTime > 0 && p.startTime != q.startTime
 }
-
-func differ[T uint64 | float64](x, y T) bool { return x > 0 && y > 0 && x != y }

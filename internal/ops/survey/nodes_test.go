@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -27,6 +29,7 @@ const settleTime = 10 * time.Second
 // A nodeProgram runs a Node with a log in memory.
 type nodeProgram struct {
 	*raftdv.Node
+	dir   string
 	delay atomic.Int64 // how long it holds a Ready with entries, as a time.Duration
 }
 
@@ -35,6 +38,14 @@ type nodeGroup map[uint64]*nodeProgram
 
 // startNodes starts the members 1 to n in a synctest bubble, and waits until member 1 leads.
 func startNodes(t *testing.T, n uint64, cfg raftdv.Config) nodeGroup {
+	g := launchNodes(t, n, cfg)
+	time.Sleep(settleTime)
+	g[1].TransferLeadership(t.Context(), g[1].Status().Lead, 1)
+	time.Sleep(settleTime)
+	return g
+}
+
+func launchNodes(t *testing.T, n uint64, cfg raftdv.Config) nodeGroup {
 	var network memnet.Network
 	var peers []raft.Peer
 	urls := map[fabric.MemberID]string{}
@@ -55,17 +66,13 @@ func startNodes(t *testing.T, n uint64, cfg raftdv.Config) nodeGroup {
 			ID: uint64(id), ElectionTick: 10, HeartbeatTick: 1, Storage: storage,
 			MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 256, PreVote: true, CheckQuorum: true,
 		}
-		p := new(nodeProgram)
+		p := &nodeProgram{dir: cfg.Dir}
 		p.Node, err = raftdv.StartNode(rc, peers, cfg)
 		noError(t, err)
 		t.Cleanup(p.Stop)
 		go p.run(t, storage)
 		g[uint64(id)] = p
 	}
-
-	time.Sleep(settleTime)
-	g[1].TransferLeadership(t.Context(), g[1].Status().Lead, 1)
-	time.Sleep(settleTime)
 	return g
 }
 
@@ -181,6 +188,40 @@ func TestNodeThatHasJustStoppedDoesNotCount(t *testing.T) {
 		g[3].Stop()
 		synctest.Wait()
 		checkNodes(t, g.assessNow(1, 2), Degraded, [3]bool{false, false, true})
+	})
+}
+
+func TestStoppedNodeThatStillAnswersDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := startNodes(t, 3, raftdv.Config{})
+		g[1].Stop()
+		checkNodes(t, g.assess(1), Unknown, [3]bool{})
+		checkNodes(t, g.assess(1, 2, 3), Degraded, [3]bool{true, false, false})
+	})
+}
+
+func TestNodeWhoseDiskFailsDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := startNodes(t, 3, raftdv.Config{})
+		probed := filepath.Join(g[3].dir, "dv-probe.tmp")
+		noError(t, errors.Join(os.Remove(probed), os.Mkdir(probed, 0o700)))
+		checkNodes(t, g.assess(1, 2, 3), Degraded, [3]bool{false, false, true})
+
+		noError(t, os.Remove(probed))
+		checkNodes(t, g.assess(1, 2, 3), Healthy, [3]bool{true, true, true})
+	})
+}
+
+func TestSingleNodeIsUnavailableUntilItLeads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := launchNodes(t, 1, raftdv.Config{})
+		time.Sleep(500 * time.Millisecond)
+		if a := g.assessNow(1); a.Verdict != Unavailable {
+			t.Errorf("before its election, the member is %s", a.Verdict)
+		}
+		if a := g.assess(1); a.Verdict != Healthy || a.Term != g[1].Status().GetTerm() {
+			t.Errorf("the member is %s in term %d, but leads term %d", a.Verdict, a.Term, g[1].Status().GetTerm())
+		}
 	})
 }
 
