@@ -51,6 +51,7 @@ type Node struct {
 
 	// After the start, only the goroutine of Node.run writes the fields below.
 	leader    atomic.Pointer[leadership]
+	term      atomic.Uint64 // of the last HardState in any Ready
 	committed atomic.Uint64 // index of the last committed entry or snapshot in any Ready
 	reached   wait.WaitTime // triggered with committed
 	ledFrom   uint64        // index of the first entry of this member's term, or 0 unless it leads

@@ -158,10 +158,13 @@ func (n *Node) send(msgs []*raftpb.Message) {
 	}
 }
 
-// observe records the leader, the commits, the removals and the read indexes in rd.
+// observe records the term, the leader, the commits, the removals and the read indexes in rd.
 func (n *Node) observe(rd *raft.Ready) {
 	n.limit.observe(rd)
 	n.noteRemovals(rd)
+	if !raft.IsEmptyHardState(rd.HardState) {
+		n.term.Store(rd.HardState.GetTerm())
+	}
 	if rd.SoftState != nil {
 		n.observeLeader(rd)
 	}

@@ -16,9 +16,8 @@ func (n *Node) State() status.Member {
 		s.Health = &status.Health{Node: true, Members: []status.MemberHealth{}}
 	case h.Leader == s.Member:
 		// A single voter sends no message from which the transport could tell its role and term.
-		raftStatus := n.raft.Status()
-		h.Leader = fabric.MemberID(raftStatus.Lead)
-		h.Term = raftStatus.GetTerm()
+		h.Leader = fabric.MemberID(n.leader.Load().id)
+		h.Term = n.term.Load()
 	}
 	return s
 }

@@ -25,7 +25,8 @@ const recentSyncs = 3
 type diskMeter struct {
 	mu       sync.Mutex
 	pending  [diskWriters]time.Time // when each writer began its write, or zero
-	failing  time.Time              // since when the probes have failed, or zero
+	failed   bool                   // the last probe has failed
+	failing  time.Time              // since when the probes have failed repeatedly, or zero
 	syncs    uint64
 	syncTime time.Duration
 	lastSync time.Time                  // when the latest sync that has returned began
@@ -54,15 +55,16 @@ func (m *diskMeter) end(w diskWriter, synced bool) {
 	}
 }
 
-// noteProbe records the result of a probe.
+// noteProbe records the result of a probe. A single error may come from a brief lack of file descriptors.
 func (m *diskMeter) noteProbe(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err == nil {
 		m.failing = time.Time{}
-	} else if m.failing.IsZero() {
+	} else if m.failed && m.failing.IsZero() {
 		m.failing = time.Now()
 	}
+	m.failed = err != nil
 }
 
 func (m *diskMeter) shortestRecent() time.Duration {

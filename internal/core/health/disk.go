@@ -36,7 +36,7 @@ type Disk struct {
 	// Pending is the time since the oldest write in progress began, or zero if there is none.
 	Pending time.Duration
 	// Blocked is for how long the member has been unable to store entries, although no write may be in progress. It
-	// counts as a hung disk, but delays no probe and asks no peer for proof.
+	// counts as a hung disk, but delays no probe, and asks the peers for proof only briefly.
 	Blocked time.Duration
 }
 
@@ -84,7 +84,7 @@ func (w *diskWatch) overdue() bool { return w.wait >= overdueAfter }
 
 // proven reports whether the disk has just been seen to work.
 func (w *diskWatch) proven() bool {
-	return w.last.Syncs > 0 && w.last.LastSync < proofLifetime && !w.overdue()
+	return w.last.Syncs > 0 && w.last.LastSync < proofLifetime && w.stuckFor() < overdueAfter
 }
 
 // undecided reports whether the newest sample contradicts the median, or is one of too few for a median.

@@ -155,7 +155,9 @@ func (m *Monitor) examine(local *Local) report {
 		// The symptom outlasts the loss, and must name its link until it ends.
 		r.LossyPeer = m.own.LossyPeer
 	}
-	r.doubtsDisk = !m.defrag.active && (m.disk.overdue() || m.slow.rising())
+	limit := m.scaled(stuckAfter)
+	justBlocked := limit <= m.disk.blocked && m.disk.blocked < 2*limit
+	r.doubtsDisk = !m.defrag.active && (m.disk.overdue() || justBlocked || m.slow.rising())
 
 	r.Impaired = m.impairing(r.Symptoms)
 	r.Draining = r.Impaired.Has(draining)

@@ -408,20 +408,27 @@ func FuzzSectionSurvivesARoundTrip(f *testing.F) {
 	})
 }
 
-func TestBlockedMemberCountsAsHungAndChangesNoProbes(t *testing.T) {
+func TestBlockedMemberIsImpairedAndThenChangesNoProbes(t *testing.T) {
 	const length = 10 * idleProbeInterval
 	c := newCluster(t, 3)
 	c.idle = true
+
+	// The peers' probes are out of phase, so they prove nothing together unless they are asked.
+	c.run(idleProbeInterval / 2)
+	c.members[0].write(c.now)
 	c.run(length)
+
 	blocked := c.members[2]
 	blocked.blocked = true
+	c.within(2*stuckAfter, "the blocked member should not lead", blocked.ShouldNotLead)
+	c.run(2 * stuckAfter)
 	for _, m := range c.members {
 		m.probes = 0
 	}
 
 	c.run(length)
-	if cause := blocked.Own().Cause(); cause != DiskHung {
-		t.Errorf("the blocked member has the cause %v, want DiskHung", cause)
+	if cause := blocked.Own().Cause(); cause != DiskHung || !blocked.ShouldNotLead() {
+		t.Errorf("the blocked member has the cause %v, want DiskHung to impair it", cause)
 	}
 	for _, m := range c.members {
 		if m.probes < 8 || m.probes > 10 {

@@ -282,7 +282,7 @@ func (a *Assessment) memberProblem(m *Member) *Problem {
 		p.Detail = m.Reason
 		p.Advice = m.Advice()
 		if a.nodes && (m.Cause == status.DiskHung || m.Cause == status.ApplyStalled) {
-			p.Advice = "Check the member's disk, and what keeps its program from receiving a Ready or calling Advance."
+			p.Advice = "Check the member's log and its disk, and whether its program receives Readys and calls Advance."
 		}
 		if p.Advice != "" {
 			p.Runbook = m.Cause.Runbook()
