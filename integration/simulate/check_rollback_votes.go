@@ -70,6 +70,11 @@ func (k *rollbackVoteCheck) look() {
 		}
 	}
 
+	// An experiment has faults of its own, and reports the time without a leader as its result.
+	if c.cfg.lab != nil {
+		return
+	}
+
 	isMissing := func(m *member) bool { return !m.removed && !m.running() }
 	if c.leader() != nil || c.disturbed() || slices.ContainsFunc(c.members, isMissing) {
 		k.excusedAt = c.net.Now()

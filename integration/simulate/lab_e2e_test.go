@@ -164,3 +164,13 @@ func TestPanicInTrialIsReportedAsFailure(t *testing.T) {
 		t.Errorf("RunLab() = %+v, %v, want one failure", r, err)
 	}
 }
+
+func TestLastingPartitionOfAnExperimentViolatesNoInvariant(t *testing.T) {
+	l := labOf(t,
+		timeline.Step{Fault: timeline.Partition, Target: timeline.Leader},
+		timeline.Step{Fault: timeline.Partition, Target: timeline.Follower})
+	cfg := Config{Members: 3, Duration: 2 * maxLeaderlessTimeouts * l.Election, Options: Options{RollbackDetection: true}}
+	if r, err := RunLab(cfg, l); err != nil || len(r.Failures) > 0 {
+		t.Errorf("the trial has the failures %v and the error %v", r.Failures, err)
+	}
+}

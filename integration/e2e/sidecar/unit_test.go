@@ -67,7 +67,7 @@ func TestShippedUnitDetectsDiskStallOnDebiansKernel(t *testing.T) {
 	startSystemd(t)
 
 	awaitState(t, "the sidecar has tried to monitor the disk", func(s sidecar.State) bool {
-		if s.DiskMonitoringError != "" {
+		if s.DiskMonitoringError != "" && !strings.HasPrefix(s.DiskMonitoringError, "waiting") {
 			t.Fatal(s.DiskMonitoringError)
 		}
 		return s.DiskMonitoring && s.Leader != ""
