@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/base/logstore"
 )
 
@@ -157,10 +158,14 @@ func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 // parseLog reverses encodeWrite, and checks that the directory belongs to the member.
 func (d *memberDir) parseLog(stored *logstore.Contents, log *storedLog) error {
 	dec := newDecoder(stored.Header)
-	if format := dec.Uvarint(); format != logFormat {
+	version := dec.Uvarint()
+	if err := format.Check(version, logFormat); err != nil {
+		return fmt.Errorf("%w: %s: %w", ErrDir, d.file(logFile), err)
+	}
+	if version != logFormat {
 		return fmt.Errorf("%w: %s has the format %d, but this program reads only format %d; "+
 			"use the program that wrote it",
-			ErrDir, d.path, format, logFormat)
+			ErrDir, d.path, version, logFormat)
 	}
 
 	found := owner{member: dec.member(), cluster: dec.Uvarint(), durable: dec.bool()}

@@ -91,7 +91,8 @@ func diverged(format string, args ...any) error {
 // Errors returned by Open, Found and Recover.
 var (
 	// ErrDir is returned if Config.Dir is in use, or was created for another member, another
-	// cluster ID or another value of Durable. Open has then changed nothing.
+	// cluster ID or another value of Durable, or has the format of a later release. Open has then
+	// changed nothing.
 	ErrDir = errors.New("ordered: wrong directory")
 	// ErrDirInUse is the ErrDir for a directory that a running member has locked. The same call can succeed once
 	// that member has stopped.

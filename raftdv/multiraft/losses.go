@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 	core "github.com/raftdv/dv/internal/core/multiraft"
 )
 
@@ -61,13 +62,12 @@ func (l *losses) load(dir string) error {
 		return fmt.Errorf("read the list of replicas that have lost entries: %w", err)
 	}
 
-	// A field of another type does not keep Unmarshal from decoding the version.
+	if err := format.CheckJSON(b, lossesVersion); err != nil {
+		return fmt.Errorf("%s: %w", l.file, err)
+	}
+
 	var saved savedLosses
 	err = json.Unmarshal(b, &saved)
-	if saved.Version > lossesVersion {
-		return fmt.Errorf("%s has the format version %d, but this program reads only version %d: "+
-			"run the later release that wrote it", l.file, saved.Version, lossesVersion)
-	}
 	if err != nil || saved.Version != lossesVersion {
 		return fmt.Errorf("%s, which lists the replicas that have lost entries, is corrupt: "+
 			"replace the replicas that have stopped with ErrLostEntries, and delete the file", l.file)

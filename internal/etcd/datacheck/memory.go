@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/core/datacheck"
 )
 
@@ -84,8 +85,6 @@ func (m *memory) encode() []byte {
 	return append(content, '\n')
 }
 
-var errLaterVersion = errors.New("a later version of etcd-dv has written the file")
-
 // A memoryFile stores a memory. The file of a sound member does not exist.
 type memoryFile struct {
 	path string
@@ -108,7 +107,7 @@ func (f *memoryFile) load(lg *zap.Logger) memory {
 		m, err = decodeMemory(content)
 	}
 	if err != nil {
-		f.foreign = errors.Is(err, errLaterVersion)
+		f.foreign = errors.Is(err, format.ErrLater)
 		lg.Warn("ignoring the data check's earlier findings; "+
 			"check with 'raftdv status' that this member's data equals its peers'",
 			zap.String("path", f.path), zap.Error(err))
@@ -118,21 +117,16 @@ func (f *memoryFile) load(lg *zap.Logger) memory {
 }
 
 func decodeMemory(content []byte) (m memory, err error) {
-	// A later format may give the other fields new types.
-	var header struct {
-		Version int `json:"version"`
-	}
-	switch err := json.Unmarshal(content, &header); {
-	case err != nil:
+	if err := format.CheckJSON(content, memoryVersion); err != nil {
 		return m, err
-	case header.Version > memoryVersion:
-		return m, fmt.Errorf("%w: its format is %d", errLaterVersion, header.Version)
-	case header.Version < memoryVersion:
+	}
+	if err := json.Unmarshal(content, &m); err != nil {
+		return m, err
+	}
+	if m.Version != memoryVersion {
 		return m, errors.New("the file has no format version")
 	}
-
-	err = json.Unmarshal(content, &m)
-	return m, err
+	return m, nil
 }
 
 // save brings the file up to date. It calls current once earlier calls have finished, so the newest result wins.
@@ -148,7 +142,7 @@ func (f *memoryFile) save(current func() memory) error {
 	case bytes.Equal(content, f.content) || (f.foreign && content == nil):
 		return nil
 	case f.foreign:
-		return fmt.Errorf("%w: delete %s unless you return to that version", errLaterVersion, f.path)
+		return fmt.Errorf("%w: delete %s unless you return to that release", format.ErrLater, f.path)
 	case content == nil:
 		if err = durable.Remove(f.path); errors.Is(err, fs.ErrNotExist) {
 			err = nil

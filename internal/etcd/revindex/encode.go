@@ -1,14 +1,17 @@
 package revindex
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+
+	"github.com/raftdv/dv/internal/base/format"
 )
 
 // A file consists of a header, the entries, and the CRC-32 of both. All numbers are big-endian.
 type header struct {
-	Version     uint64
+	Version     uint64 // less than 256
 	Cluster     uint64
 	Member      uint64
 	Fingerprint uint64
@@ -34,6 +37,13 @@ func (x *index) encode(cluster, member uint64) []byte {
 // decode parses a file that an earlier process of the same member wrote. With an error it returns
 // an empty index.
 func decode(b []byte, cluster, member uint64, now instant) (index, error) {
+	// The file has no magic number, so the version's leading zeros tell it from garbage.
+	if version, ok := bytes.CutPrefix(b, make([]byte, 7)); ok && len(version) > 0 {
+		if err := format.Check(uint64(version[0]), fileVersion); err != nil {
+			return index{}, err
+		}
+	}
+
 	n := len(b) - crc32.Size
 	if n < headerSize || crc32.ChecksumIEEE(b[:n]) != binary.BigEndian.Uint32(b[n:]) {
 		return index{}, errors.New("the file is corrupt")

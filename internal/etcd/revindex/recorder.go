@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -94,9 +95,11 @@ func (r *recorder) run(ctx context.Context) {
 	saved := make(chan struct{})
 	go func() {
 		defer close(saved)
-		r.load()
+		writable := r.load()
 		close(loaded)
-		r.saveChanges(ctx)
+		if writable {
+			r.saveChanges(ctx)
+		}
 	}()
 
 	// Loading replaces the index, so it must precede the first sample.
@@ -186,17 +189,26 @@ func (r *recorder) snapshot() Snapshot {
 	return s
 }
 
-// load reads the index from its file. The index stays empty if the file is unusable.
-func (r *recorder) load() {
+// load reads the index from its file. The index stays empty if the file is unusable. load returns false if
+// the file must stay as it is.
+func (r *recorder) load() (writable bool) {
 	b, err := readFile(r.File)
 	if err == nil {
 		r.mu.Lock()
 		r.index, err = decode(b, r.Cluster, r.Member, r.now())
 		r.mu.Unlock()
 	}
+
+	if errors.Is(err, format.ErrLater) {
+		r.count(&r.failures.load)
+		r.Logger.Warn("keeping the revision index only in memory; delete its file and restart to save it again",
+			zap.String("path", r.File), zap.Error(err))
+		return false
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.reportDiscarded(err)
 	}
+	return true
 }
 
 func readFile(name string) ([]byte, error) {

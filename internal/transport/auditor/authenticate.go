@@ -2,14 +2,12 @@ package auditor
 
 import (
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -17,7 +15,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/core/audit"
 )
 
@@ -188,10 +185,7 @@ type savedAddresses map[uint64][]string
 func (s *Service) loadAddresses() map[fabric.MemberID][]string {
 	var saved savedAddresses
 	if s.cfg.Dir != "" {
-		b, err := os.ReadFile(filepath.Join(s.cfg.Dir, addressesFile))
-		if err == nil {
-			err = json.Unmarshal(b, &saved)
-		}
+		err := s.readJSON(addressesFile, &saved)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.cfg.Logger.Warn("cannot read the saved peer addresses that authenticate members' signing keys; trusting the current addresses", slog.String("dir", s.cfg.Dir), slog.Any("error", err))
 		}
@@ -207,30 +201,20 @@ func (s *Service) loadAddresses() map[fabric.MemberID][]string {
 // saveAddresses saves the first addresses if they have changed and include a peer's.
 func (s *Service) saveAddresses() {
 	s.mu.Lock()
-	var b []byte
+	var saved savedAddresses
 	if s.unsaved && s.cfg.Dir != "" && len(s.firstAddrs) > 1 {
-		saved := savedAddresses{}
+		saved = savedAddresses{}
 		for id, urls := range s.firstAddrs {
 			saved[uint64(id)] = urls
 		}
-		b, _ = json.Marshal(saved) // cannot fail for numbers and strings
 		s.unsaved = false
 	}
 	s.mu.Unlock()
 
-	if b == nil {
+	if saved == nil {
 		return
 	}
-	if err := s.write(addressesFile, b); err != nil {
+	if err := s.writeJSON(addressesFile, saved); err != nil {
 		s.cfg.Logger.Warn("cannot save the peer addresses that authenticate members' signing keys", slog.Any("error", err))
 	}
-}
-
-// write stores a file in the evidence directory. It creates that directory but not its parent, the
-// member directory, which an operator may just have removed.
-func (s *Service) write(name string, b []byte) error {
-	if err := os.Mkdir(s.cfg.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	return durable.Write(filepath.Join(s.cfg.Dir, name), b)
 }

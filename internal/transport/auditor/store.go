@@ -1,7 +1,9 @@
 package auditor
 
 import (
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -10,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/core/audit"
 )
 
@@ -94,4 +97,42 @@ func (s *Service) save(e *audit.Evidence) string {
 		return ""
 	}
 	return filepath.Join(s.cfg.Dir, name)
+}
+
+// jsonVersion is the format of the JSON files in the evidence directory. Only later formats state their version.
+const jsonVersion = 1
+
+// readJSON decodes a file of the evidence directory into v.
+func (s *Service) readJSON(name string, v any) error {
+	file := filepath.Join(s.cfg.Dir, name)
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	if err := format.CheckJSON(b, jsonVersion); err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	return json.Unmarshal(b, v)
+}
+
+// writeJSON replaces a file of the evidence directory, unless a later release has written it.
+func (s *Service) writeJSON(name string, v any) error {
+	if err := s.readJSON(name, new(json.RawMessage)); errors.Is(err, format.ErrLater) {
+		return err
+	}
+
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return s.write(name, b)
+}
+
+// write stores a file in the evidence directory. It creates that directory but not its parent, the
+// member directory, which an operator may just have removed.
+func (s *Service) write(name string, b []byte) error {
+	if err := os.Mkdir(s.cfg.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return durable.Write(filepath.Join(s.cfg.Dir, name), b)
 }

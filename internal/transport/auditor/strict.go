@@ -1,13 +1,10 @@
 package auditor
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 
@@ -93,10 +90,7 @@ func (s *Service) loadLeaderKeys() (keys []*audit.Key) {
 	}
 
 	var saved [][]byte
-	b, err := os.ReadFile(filepath.Join(s.cfg.Dir, leaderKeysFile))
-	if err == nil {
-		err = json.Unmarshal(b, &saved)
-	}
+	err := s.readJSON(leaderKeysFile, &saved)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.cfg.Logger.Warn("cannot read the saved keys of the peers; "+
 			"a fork from before this start will be reported without evidence", slog.Any("error", err))
@@ -125,8 +119,7 @@ func (s *Service) saveLeaderKeys() {
 	for i, k := range keys {
 		saved[i] = k.Bytes()
 	}
-	b, _ := json.Marshal(saved) // cannot fail for byte slices
-	if err := s.write(leaderKeysFile, b); err != nil {
+	if err := s.writeJSON(leaderKeysFile, saved); err != nil {
 		s.cfg.Logger.Warn("cannot save the keys of the peers; "+
 			"after a restart, an earlier fork will be reported without evidence", slog.Any("error", err))
 	}
