@@ -2,14 +2,21 @@ package ordered
 
 import (
 	"archive/zip"
+	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
+	"io/fs"
+	"maps"
 	"os"
+	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/base/logstore"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
@@ -110,10 +117,8 @@ func TestLogOfFormat2StaysReadable(t *testing.T) {
 	}
 
 	// The digests of format 1 would make intact files look damaged.
-	for _, format := range []byte{1, logFormat + 1} {
-		stored.Header[0] = format
-		mustFailWith(t, d.parseLog(stored, &got), ErrDir)
-	}
+	stored.Header[0] = 1
+	mustFailWith(t, d.parseLog(stored, &got), ErrDir)
 }
 
 func TestVotesOfFormat2StayReadable(t *testing.T) {
@@ -151,5 +156,72 @@ func TestGroupContinuesFromDirectoriesOfFormat2(t *testing.T) {
 		s.written = wantCount
 		s.start(1, 2)
 		s.checkWorking(1, 2, 3)
+	})
+}
+
+// The sample is the view file of member 1, which has removed member 3 while that was down.
+func TestFormerVotersOfFormat2StayReadable(t *testing.T) {
+	votes, err := os.ReadFile("testdata/former-voter.view")
+	mustSucceed(t, err)
+	state, _, err := parseVotes(votes)
+	mustSucceed(t, err)
+
+	cfg := (&Config{ID: 1}).endpointConfig(1)
+	s, err := startService(serviceConfig{}, cfg, &dirContents{votes: votes}, endpoint.Instant{})
+	mustSucceed(t, err)
+
+	m := s.membership
+	if got := m.latest().Config.Voters; !slices.Equal(got, []fabric.MemberID{1, 2}) {
+		t.Errorf("the voters are %v, want 1 and 2", got)
+	}
+	want := addressBook{
+		{member: 1, url: "http://127.0.0.1:1"},
+		{member: 2, url: "http://127.0.0.2:1", epoch: 136817905465607, attempt: 1},
+	}
+	if !slices.Equal(m.own.addresses, want) {
+		t.Errorf("the voters' addresses are %+v, want %+v", m.own.addresses, want)
+	}
+	want = addressBook{{member: 3, url: "http://127.0.0.3:1", epoch: 136817905465608, attempt: 1}}
+	if !slices.Equal(m.former.addresses, want) {
+		t.Errorf("the former voters are %+v, want %+v", m.former.addresses, want)
+	}
+	if got := encodeVotes(state, m.storedAddresses()); !bytes.Equal(got, votes) {
+		t.Errorf("the file is now encoded as\n%x, want\n%x", got, votes)
+	}
+}
+
+// readFiles returns the contents of all files below dir.
+func readFiles(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	mustSucceed(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		files[path] = string(content)
+		return err
+	}))
+	return files
+}
+
+func TestDirectoryOfLaterFormatIsReportedAndKept(t *testing.T) {
+	atSite(t, func(t *testing.T, s *site) {
+		s.found(1)
+		s.stop(1)
+		store, _, err := logstore.Open(filepath.Join(s.dir(1), logFile))
+		mustSucceed(t, err)
+		mustSucceed(t, store.Write(logstore.Update{Header: appendUints(nil, logFormat+1)}))
+		mustSucceed(t, store.Close())
+		before := readFiles(t, s.dir(1))
+
+		_, err = Open(s.config(1))
+		for _, err := range []error{err, Found(s.config(1)), Recover(s.config(1))} {
+			mustFailWith(t, err, ErrDir)
+			mustFailWith(t, err, format.ErrLater)
+		}
+		if !maps.Equal(readFiles(t, s.dir(1)), before) {
+			t.Error("the directory has changed")
+		}
 	})
 }

@@ -1,7 +1,9 @@
 package viewchange
 
 import (
+	"bytes"
 	"encoding/hex"
+	"os"
 	"reflect"
 	"testing"
 
@@ -43,7 +45,62 @@ func TestReleasedStateStaysReadable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	checkEncoding(t, saved, want)
+}
+
+func checkEncoding(t *testing.T, saved []byte, want *state) {
+	t.Helper()
 	if got, err := parseState(saved); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("parseState() = %+v, %v, want %+v", got, err, want)
 	}
+	if got := appendState(want); !bytes.Equal(got, saved) {
+		t.Errorf("the state is now encoded as\n%x, want\n%x", got, saved)
+	}
+}
+
+// The sample is from a cluster of three, whose member with the lowest ID has restarted.
+func TestReleasedViewFileStaysReadable(t *testing.T) {
+	ids := []fabric.MemberID{0x209acc6edf1fc656, 0xa4d8e7fb5e2e223a, 0xc086ff8299a736b8}
+	members := func(firstIncarnation uint64) []Instance {
+		return []Instance{
+			{Member: ids[0], Incarnation: firstIncarnation, Generation: 1},
+			{Member: ids[1], Incarnation: 1799216819412304, Generation: 1},
+			{Member: ids[2], Incarnation: 1799216819413080, Generation: 1},
+		}
+	}
+	config := Config{Epoch: 6, Voters: ids}
+	initial := initialView(config).ID()
+
+	want := &state{
+		view: &View{
+			Origin:       6,
+			Number:       3,
+			PreviousHash: 0x027981202315a6e0,
+			Config:       config,
+			Members:      members(1799216826855895),
+			Since:        []uint64{3, 1, 1},
+			Cuts:         []uint64{0, 8},
+			Floor:        fabric.Timestamp{Time: 1799216825709768267, Logical: 1<<20 - 1},
+		},
+		initialVotes: votes{
+			view:     initial,
+			promised: ballot{round: 1, owner: ids[0]},
+			accepted: ballot{round: 1, owner: ids[0]},
+			value: &View{
+				Origin:       6,
+				Number:       1,
+				PreviousHash: initial.Hash,
+				Config:       config,
+				Members:      members(1799216819366068),
+				Since:        []uint64{1, 1, 1},
+			},
+		},
+		reservedUntil: 1799216886965853580,
+	}
+
+	saved, err := os.ReadFile("testdata/dv-view")
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkEncoding(t, saved, want)
 }
