@@ -84,6 +84,8 @@ jobs:
             run: RAFTDV_HAS=all make test-deploy
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the upgrade test builds the release
       - name: Install packages
         run: |
           git config --global --add safe.directory "$PWD"

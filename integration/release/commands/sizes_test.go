@@ -61,6 +61,7 @@ var sizes = []size{
 	{of: "make test-long PKG=./integration/simulate", by: "make test-long PKG=./integration/simulate"},
 	{of: "make test-long PKG=./integration/e2e/machines", by: "make test-long"},
 	{of: "make test-long PKG=./integration/e2e/powerloss", by: "make test-long"},
+	{of: "make test-long PKG=./integration/e2e/upgrade", by: "make test-long"},
 	{of: "make test-long PKG=./integration/e2e/signals", by: "make test-long"},
 	{of: "make test-long", by: "make test-long"},
 	{of: "make test-rdma", by: "make test-rdma"},

@@ -121,6 +121,16 @@ func Modules() Requirement {
 	}}
 }
 
+// Commit requires that the test runs in a clone of the repository that has the given commit.
+func Commit(hash string) Requirement {
+	return Requirement{Name: "the commit " + hash, Probe: func() error {
+		if err := runProbe(exec.Command("git", "cat-file", "-e", hash+"^{commit}")); err != nil {
+			return fmt.Errorf("%w; in a shallow clone, run git fetch --unshallow", err)
+		}
+		return nil
+	}}
+}
+
 // IPv6 requires an IPv6 address on the loopback interface.
 func IPv6() Requirement {
 	return Requirement{Name: "IPv6 on the loopback interface", Probe: func() error {
