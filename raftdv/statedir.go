@@ -16,11 +16,15 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/transport/datadir"
 )
 
 // membersFile is the file that a Node keeps in Config.Dir, besides those of the transport.
 const membersFile = "dv-members"
+
+// membersVersion is the format of membersFile. Only later formats state their version.
+const membersVersion = 1
 
 const (
 	// maxConfigs limits the remembered configurations. An older snapshot has an unknown epoch.
@@ -74,6 +78,9 @@ func openStateDir(dir string, clusterID, member uint64) (*stateDir, error) {
 		lock:      lock,
 	}
 	d.saved, err = os.ReadFile(d.file)
+	if err == nil {
+		err = format.CheckJSON(d.saved, membersVersion)
+	}
 	if err == nil {
 		err = json.Unmarshal(d.saved, d)
 	}
