@@ -2,6 +2,7 @@ package plant_test
 
 import (
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/raftdv/dv/internal/dev/plant"
@@ -29,7 +30,7 @@ func (b driverBug) edit() plant.Edit {
 // The search for the bugs is a long test. This test notices at once when the code has changed so that a bug can no
 // longer be planted.
 func TestDriverBugsMatchSource(t *testing.T) {
-	for _, bug := range driverBugs {
+	for _, bug := range slices.Concat(driverBugs, formatChanges) {
 		t.Run(bug.name, func(t *testing.T) { plant.Overlay(t, bug.edit()) })
 	}
 }
