@@ -15,21 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
-// This file contains the transport's disk I/O. The table lists every file that a member writes
-// besides raft's log and snapshots. etcd-dv puts the first seven in the data directory's member/, and
-// Open puts the first four in its directory under the same names.
-//
-//	Setting            Name in etcd-dv   Written by           When
-//	IncarnationFile    dv-incarnation    package datadir      at every start
-//	ViewFile           dv-view           readViewState        once, with DeliveryOrdered only
-//	                                     writeViewState       before a view vote is published
-//	PeerPositionsFile  dv-peers          writePeerPositions   after peers advance, at a rollback, and in Stop
-//	EvidenceDir        dv-evidence/      package auditor      for members' keys, and for evidence
-//	(package etcdhook) dv-unverified     package datacheck    when the database does not match the log
-//	(package etcdhook) dv-unfit          package datacheck    while the member is damaged, unfit or overruled
-//	(package etcdhook) dv-revisions      package revindex     after the revision changes, and at shutdown
-//	LogDir             wal/dv-probe.tmp  diskProber           by each disk probe; removed at a stop
-//
+// This file contains the transport's disk I/O. docs/contributing/formats.md lists the files.
 // Received snapshots are saved through Transport.Snapshotter.
 
 // viewRetry is the delay before a failed write of Config.ViewFile is retried.

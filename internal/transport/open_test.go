@@ -199,3 +199,22 @@ func TestOpenClosesConnectionsThatAreIdleOrWithholdTheirBody(t *testing.T) {
 		}
 	})
 }
+
+// A file that has been renamed would no longer be found after an upgrade.
+func TestOpenKeepsTheReleasedFileNames(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		networks := listenAll(t, "http", 1)
+		cfg := &openAll(t, Config{}, networks)[0].dv.Config
+
+		for name, got := range map[string]string{
+			"dv-incarnation": cfg.IncarnationFile,
+			"dv-peers":       cfg.PeerPositionsFile,
+			"dv-view":        cfg.ViewFile,
+			"dv-evidence":    cfg.EvidenceDir,
+		} {
+			if want := filepath.Join(networks[0].dir, name); got != want {
+				t.Errorf("got the path %s, want %s", got, want)
+			}
+		}
+	})
+}
