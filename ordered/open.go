@@ -8,6 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
@@ -128,6 +129,9 @@ func (g *Group) start(incarnation uint64, contents *dirContents) (err error) {
 	g.service, err = startService(cfg, g.cfg.endpointConfig(incarnation), contents, g.now())
 	if errors.Is(err, viewchange.ErrState) {
 		return damaged(g.dir.file(viewFile), err)
+	}
+	if errors.Is(err, format.ErrLater) {
+		return fmt.Errorf("ordered: %s: %w", g.dir.file(viewFile), err)
 	}
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
@@ -31,6 +32,9 @@ type stateFiles struct {
 	peerPositions chan []byte // the newest unwritten contents of Config.PeerPositionsFile
 
 	viewErr error // result of the last write of the view state; guarded by driver.mu
+
+	// laterPositions is set before run starts if a later release has written Config.PeerPositionsFile.
+	laterPositions bool
 }
 
 // replace puts b into c, which has capacity one, discarding any older value. It does nothing if b
@@ -132,6 +136,7 @@ func (sf *stateFiles) readPeerPositions() {
 	if err == nil {
 		err = sf.driver.engine.Rollback.RestorePeerPositions(saved)
 	}
+	sf.laterPositions = errors.Is(err, format.ErrLater)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		sf.lg.Warn("failed to read the saved log positions of peers; "+
 			"only running members can detect that a peer's disk was rolled back",
@@ -141,7 +146,7 @@ func (sf *stateFiles) readPeerPositions() {
 
 // writePeerPositions saves the peers' log positions for the next process.
 func (sf *stateFiles) writePeerPositions(b []byte) {
-	if sf.cfg.PeerPositionsFile == "" || b == nil {
+	if sf.cfg.PeerPositionsFile == "" || sf.laterPositions || b == nil {
 		return
 	}
 	if err := durable.Write(sf.cfg.PeerPositionsFile, b); err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -113,8 +114,13 @@ func (r *Rollback) PeerPositions() []byte {
 }
 
 // RestorePeerPositions loads the result of PeerPositions from an earlier process. It must be called
-// before Engine.Position, and before peers are added.
+// before Engine.Position, and before peers are added. If the error wraps format.ErrLater, the caller must
+// not overwrite what is saved.
 func (r *Rollback) RestorePeerPositions(saved []byte) error {
+	if err := checkPositionsVersion(saved); err != nil {
+		return err
+	}
+
 	end := len(saved) - crc32.Size
 	if end < 0 || binary.LittleEndian.Uint32(saved[end:]) != crc32.Checksum(saved[:end], castagnoli) {
 		return errPositions
@@ -141,4 +147,14 @@ func (r *Rollback) RestorePeerPositions(saved []byte) error {
 		r.peers.former = append(r.peers.former, id)
 	}
 	return nil
+}
+
+// checkPositionsVersion checks the version of saved positions, which is the digit at the end of positionsMagic.
+func checkPositionsVersion(saved []byte) error {
+	const versionAt = len(positionsMagic) - 1
+	rest, ok := bytes.CutPrefix(saved, []byte(positionsMagic[:versionAt]))
+	if !ok || len(rest) == 0 || rest[0] < '0' || rest[0] > '9' {
+		return errPositions
+	}
+	return format.Check(uint64(rest[0]-'0'), uint64(positionsMagic[versionAt]-'0'))
 }

@@ -177,7 +177,7 @@ var (
 
 // New returns the Core for a process that has just started. saved is the last Output.Save that an
 // earlier process wrote, or nil if there is none. The error wraps ErrConfig for invalid settings,
-// and ErrState or ErrView for invalid saved state.
+// ErrState or ErrView for invalid saved state, and format.ErrLater for that of a later release.
 func New(s Settings, saved []byte) (*Core, error) {
 	if s.Self == 0 || s.Incarnation == 0 {
 		return nil, fmt.Errorf("%w: member ID %v and incarnation %x must both be nonzero",

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
@@ -325,8 +326,12 @@ func TestSavedStateIsRestoredAndCorruptionDetected(t *testing.T) {
 	for n := range disk {
 		bad := bytes.Clone(disk)
 		bad[n] ^= 4
-		if _, err := New(Settings{Self: 3, Incarnation: 77, Config: w.configs[0]}, bad); !errors.Is(err, ErrState) {
-			t.Errorf("New with byte %d of %d corrupted returned %v, want ErrState", n, len(disk), err)
+		want := ErrState
+		if n == len(stateMagic)-1 {
+			want = format.ErrLater
+		}
+		if _, err := New(Settings{Self: 3, Incarnation: 77, Config: w.configs[0]}, bad); !errors.Is(err, want) {
+			t.Errorf("New with byte %d of %d corrupted returned %v, want %v", n, len(disk), err, want)
 		}
 		if _, err := New(Settings{Self: 3, Incarnation: 77, Config: w.configs[0]}, disk[:n]); !errors.Is(err, ErrState) {
 			t.Errorf("New with %d of %d bytes returned %v, want ErrState", n, len(disk), err)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/format"
 )
 
 // ErrState is returned for saved state that is corrupt or was not written by this package.
@@ -23,6 +24,8 @@ var ErrState = errors.New("viewchange: saved state is corrupt")
 //	the ID of the abandoned view
 //	the end of the reservation (8 bytes)
 //	the CRC-32C of all of the above (4 bytes)
+//
+// A new version also needs a new format of the directories of package ordered.
 const stateMagic = "dVb\x02"
 
 // Flags of the saved state.
@@ -148,6 +151,13 @@ func (c *Core) Saved() {
 }
 
 func parseState(b []byte) (*state, error) {
+	const versionAt = len(stateMagic) - 1
+	if len(b) > versionAt && string(b[:versionAt]) == stateMagic[:versionAt] {
+		if err := format.Check(uint64(b[versionAt]), uint64(stateMagic[versionAt])); err != nil {
+			return nil, err
+		}
+	}
+
 	bad := fmt.Errorf("%w: cannot decode %d bytes", ErrState, len(b))
 	end := len(b) - crc32.Size
 	if end < len(stateMagic)+1 || string(b[:len(stateMagic)]) != stateMagic {
