@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/format"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/cli"
@@ -182,7 +183,8 @@ Exit codes:
   0  proven
   1  not proven
   2  undecided: the cluster has no peer TLS, the certificate matches several members
-     or has expired, the evidence names two certificates, or the file cannot be read`,
+     or has expired, the evidence names two certificates, or the file cannot be read
+     or is from a later release`,
 		Example: `  raftdv evidence verify 8e9e05c52164694d.evidence --cacert=ca.pem --members=members.json`,
 		Args:    cobra.ExactArgs(1),
 		PreRunE: cli.RequireFiles,
@@ -210,7 +212,7 @@ func verifyEvidence(path string, roster *audit.Roster, w io.Writer) error {
 
 	// A file that cannot be read may still be proof. One that cannot be parsed is not.
 	_, unreadable := errors.AsType[*fs.PathError](err)
-	if unreadable || errors.Is(err, audit.ErrUndecided) {
+	if unreadable || errors.Is(err, format.ErrLater) || errors.Is(err, audit.ErrUndecided) {
 		return cli.Exit(exitUndecided, err)
 	}
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/dev/testcert"
+	"github.com/raftdv/dv/internal/ops/cli/clitest"
 )
 
 func TestEvidenceAgainstCertificateNamesNoMemberWhateverTheMemberList(t *testing.T) {
@@ -47,6 +48,30 @@ func TestEvidenceAgainstCertificateNamesNoMemberWhateverTheMemberList(t *testing
 		text := out.String()
 		if strings.Count(text, `hosts ["byzantine.example"]`) != 2 || strings.Contains(text, victim.String()) {
 			t.Errorf("%s: want both commands to name the certificate and no member:\n%s", name, text)
+		}
+	}
+}
+
+// A script must not take a file that this release cannot judge for one that proves nothing.
+func TestEvidenceOfLaterVersionIsUndecided(t *testing.T) {
+	for content, later := range map[string]bool{
+		"raftdv evidence 3\n":                          true,
+		"against a certificate: raftdv evidence 10, x": true,
+		"raftdv evidence 2, signed entries\ncut off":   false,
+		"garbage": false,
+	} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "file"), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		want := exitNotProven
+		if later {
+			want = exitUndecided
+		}
+		got := clitest.RunMain(t, dir, "evidence", "verify", "file")
+		if got.Code != want || strings.Contains(got.Stderr, "a later release") != later {
+			t.Errorf("with %q, got %+v, want the exit code %d", content, got, want)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/internal/base/decode"
+	"github.com/raftdv/dv/internal/base/format"
 )
 
 // Evidence proves that a member misbehaved. It consists of two things that the member has signed and
@@ -134,6 +135,8 @@ const (
 	// Statements need no version for the hash of entries, because both are signed by one process.
 	evidenceMagic = "raftdv evidence 1\n"
 	receiptsMagic = "raftdv evidence 2, signed entries\n"
+	// latestEvidence is the highest version in those lines.
+	latestEvidence = 2
 	// certificateMark precedes either if Evidence.NamesCertificate is set.
 	certificateMark = "against a certificate: "
 	// Extension is the file name extension of evidence files.
@@ -161,9 +164,17 @@ func (e *Evidence) Bytes() []byte {
 }
 
 // ParseEvidence decodes the output of Evidence.Bytes. It fails unless both halves are signed and
-// contradict each other. The caller must use Evidence.Verify to establish who owns the keys.
+// contradict each other. The caller must use Evidence.Verify to establish who owns the keys. The
+// error wraps format.ErrLater for evidence of a later release.
 func ParseEvidence(b []byte) (*Evidence, error) {
 	b, marked := bytes.CutPrefix(b, []byte(certificateMark))
+
+	var version uint64
+	_, _ = fmt.Fscanf(bytes.NewReader(b), "raftdv evidence %d", &version) // decodeEvidence refuses other files.
+	if err := format.Check(version, latestEvidence); err != nil {
+		return nil, err
+	}
+
 	e, err := decodeEvidence(b)
 	if err != nil {
 		return nil, err

@@ -106,3 +106,22 @@ func TestUnusableJSONFileIsReplacedUnlessItsVersionIsLater(t *testing.T) {
 		}
 	}
 }
+
+func TestEvidenceOfLaterVersionIsReportedAndKept(t *testing.T) {
+	const later = "raftdv evidence 3\n"
+	s, file, log := startWithFile(t, "2"+audit.Extension, later)
+	if !strings.Contains(log.String(), "format version 3") {
+		t.Errorf("the log has: %s", log)
+	}
+
+	// New evidence is saved, although it has the same name, or needs the room.
+	if _, err := readEvidence(s.save(against(s, 2))); err != nil {
+		t.Error(err)
+	}
+	for id := range fabric.MemberID(maxFiles) {
+		s.save(against(s, 10+id))
+	}
+	if now, _ := os.ReadFile(file); string(now) != later {
+		t.Errorf("the file has become %q", now)
+	}
+}

@@ -67,6 +67,12 @@ func readEvidence(file string) (*audit.Evidence, error) {
 	return audit.ParseEvidence(b)
 }
 
+// isLater reports whether a later release has written an evidence file. Such a file is neither deleted nor replaced.
+func (s *Service) isLater(name string) bool {
+	_, err := readEvidence(filepath.Join(s.cfg.Dir, name))
+	return errors.Is(err, format.ErrLater)
+}
+
 // makeRoom deletes the oldest evidence files of the same kind as e until there is room for another.
 func (s *Service) makeRoom(e *audit.Evidence) error {
 	files := slices.DeleteFunc(s.files(), func(info fs.FileInfo) bool {
@@ -74,6 +80,9 @@ func (s *Service) makeRoom(e *audit.Evidence) error {
 	})
 
 	for ; len(files) >= maxFiles; files = files[1:] {
+		if s.isLater(files[0].Name()) {
+			continue
+		}
 		if err := durable.Remove(filepath.Join(s.cfg.Dir, files[0].Name())); err != nil {
 			return err
 		}
@@ -88,6 +97,10 @@ func (s *Service) save(e *audit.Evidence) string {
 	}
 
 	name := e.FileName()
+	for s.isLater(name) {
+		name = strings.TrimSuffix(name, audit.Extension) + "-new" + audit.Extension
+	}
+
 	err := s.makeRoom(e)
 	if err == nil {
 		err = s.write(name, e.Bytes())
