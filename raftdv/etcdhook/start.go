@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/format"
 )
 
 // StartCommit returns the commit index with which a member starts. log and commit are those in its WAL.
@@ -82,11 +83,14 @@ func readForced(path string) (r forcedRecord, err error) {
 	if err != nil {
 		return r, err
 	}
+	if err := format.CheckJSON(text, forcedVersion); err != nil {
+		return r, err
+	}
 	if err := json.Unmarshal(text, &r); err != nil {
 		return r, err
 	}
 	if r.Version != forcedVersion {
-		return r, fmt.Errorf("the file has version %d, and this etcd-dv reads version %d", r.Version, forcedVersion)
+		return r, errors.New("the file has no format version")
 	}
 	return r, nil
 }

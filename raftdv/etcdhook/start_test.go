@@ -65,7 +65,7 @@ func TestForcedStartIsRefusedOnlyIfFlagWasLeftSetWhileMembersWereAdded(t *testin
 }
 
 func TestForcedFileOfLaterVersionIsReportedAndKept(t *testing.T) {
-	const later = `{"version":2}`
+	const later = `{"version":2,"members":"a new type"}`
 	cfg, path, logs := memberConfig(t)
 	if err := os.WriteFile(path, []byte(later), 0o600); err != nil {
 		t.Fatal(err)
