@@ -18,6 +18,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 // memoryPollInterval is how often the heap size and the elapsed time are compared with the Limits.
@@ -164,7 +165,7 @@ func (l Limits) apply(ctx context.Context) (context.Context, func()) {
 	}
 	look()
 	go func() {
-		for sleep(ctx.Done(), memoryPollInterval) {
+		for load.Sleep(ctx, memoryPollInterval) {
 			look()
 		}
 	}()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
@@ -70,14 +71,14 @@ func (r *existingRun) disturb(ctx context.Context) error {
 	}
 
 	for i, f := range r.test.Schedule {
-		if !sleep(ctx.Done(), f.At-r.history.Now()) {
+		if !load.Sleep(ctx, f.At-r.history.Now()) {
 			return nil
 		}
 		if !r.inject(ctx, &f, i+1) {
 			return fmt.Errorf("%s has failed", f.Name())
 		}
 	}
-	sleep(ctx.Done(), r.test.TimeLimit-r.history.Now())
+	load.Sleep(ctx, r.test.TimeLimit-r.history.Now())
 	return nil
 }
 
@@ -99,7 +100,7 @@ func (r *existingRun) inject(ctx context.Context, f *Fault, number int) bool {
 		return err
 	})
 	if started {
-		sleep(ctx.Done(), f.For)
+		load.Sleep(ctx, f.For)
 	}
 
 	healed := r.record(opHeal, f.Name(), func(v *history.Value) (err error) {

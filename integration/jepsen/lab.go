@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/netns"
 )
@@ -271,18 +272,8 @@ func retry(ctx context.Context, timeout time.Duration, try func(context.Context)
 		if err == nil {
 			return nil
 		}
-		if time.Since(begin) > timeout || !sleep(ctx.Done(), retryInterval) {
+		if time.Since(begin) > timeout || !load.Sleep(ctx, retryInterval) {
 			return fmt.Errorf("still failing after %v: %w", time.Since(begin).Round(time.Second), err)
 		}
-	}
-}
-
-// sleep waits for d or until stop is closed. It reports whether the full duration elapsed.
-func sleep(stop <-chan struct{}, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-stop:
-		return false
 	}
 }

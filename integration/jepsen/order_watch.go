@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
@@ -25,7 +26,7 @@ func (l *lab) watchOrder(ctx context.Context) (finish func() error) {
 	for i := range l.hosts {
 		for _, read := range []func(context.Context, workload.Client){o.readTrace, o.readState} {
 			wg.Go(func() {
-				for sleep(watching.Done(), orderPollInterval) {
+				for load.Sleep(watching, orderPollInterval) {
 					read(watching, l.client(i))
 				}
 			})

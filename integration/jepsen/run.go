@@ -14,6 +14,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
@@ -98,7 +99,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if r.test.Scenario != nil {
 		r.play(ctx)
 	} else if r.runSchedule(ctx) {
-		sleep(ctx.Done(), r.test.TimeLimit-r.history.Now())
+		load.Sleep(ctx, r.test.TimeLimit-r.history.Now())
 	}
 	close(stop)
 	clients.Wait()
@@ -113,14 +114,14 @@ func (r *run) warmUp(ctx context.Context) {
 		r.shapeLinks(s.Loss)
 		duration = s.WarmUp
 	}
-	sleep(ctx.Done(), duration)
+	load.Sleep(ctx, duration)
 }
 
 // runSchedule injects the faults of the schedule in order. It returns false as soon as the cluster
 // fails to recover or ctx is done.
 func (r *run) runSchedule(ctx context.Context) bool {
 	for _, f := range r.test.Schedule {
-		if !sleep(ctx.Done(), f.At-r.history.Now()) {
+		if !load.Sleep(ctx, f.At-r.history.Now()) {
 			return false
 		}
 		r.faultCount++
@@ -155,7 +156,7 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 	})
 	if injection != nil {
 		r.expectedDown = injection.Down
-		sleep(ctx.Done(), f.For)
+		load.Sleep(ctx, f.For)
 		r.recordCrashes()
 		r.record(opHeal, f.Name(), func(v *history.Value) (err error) {
 			v.Observed, err = injection.Heal(ctx)

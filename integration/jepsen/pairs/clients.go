@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 const (
@@ -114,7 +115,7 @@ func (a *application) sendRequests(ctx context.Context, d time.Duration) {
 
 	a.running.Go(func() {
 		for i := range int(d / requestInterval) {
-			if !sleep(ctx, time.Duration(i)*requestInterval-time.Since(begin)) {
+			if !load.Sleep(ctx, time.Duration(i)*requestInterval-time.Since(begin)) {
 				return
 			}
 			a.running.Go(func() { a.send(ctx, ops[i%len(ops)]) })

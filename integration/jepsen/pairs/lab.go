@@ -19,6 +19,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/netns"
 )
@@ -213,7 +214,7 @@ func pollStatus(ctx context.Context, c workload.Client, statuses chan<- *clientv
 			case <-ctx.Done():
 			}
 		}
-		sleep(ctx, queryInterval)
+		load.Sleep(ctx, queryInterval)
 	}
 }
 
@@ -283,13 +284,4 @@ func (l *lab) close() (err error) {
 		err = errors.Join(err, c.Close())
 	}
 	return err
-}
-
-// sleep waits for d or until ctx is done. It reports whether ctx is still live.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
@@ -112,13 +113,13 @@ func (r *run) perform(ctx context.Context) error {
 		OpsPerKey:   opsPerKey,
 		Seed:        r.spec.Seed,
 	}
-	load := workload.New(cfg, writer, r.lab.client)
+	clients := workload.New(cfg, writer, r.lab.client)
 	stop := make(chan struct{})
 	var workloads sync.WaitGroup
-	workloads.Go(func() { load.Run(ctx, stop) })
-	workloads.Go(func() { load.RenewLate(ctx, stop) })
+	workloads.Go(func() { clients.Run(ctx, stop) })
+	workloads.Go(func() { clients.RenewLate(ctx, stop) })
 
-	r.noteProblem(r.measure(ctx, load))
+	r.noteProblem(r.measure(ctx, clients))
 	r.endCondition(ctx)
 	r.result.Clients = finish(r.applications)
 	r.log.Print("the clients have finished")
@@ -130,21 +131,21 @@ func (r *run) perform(ctx context.Context) error {
 }
 
 // measure starts the applications and the condition, injects the event, and waits for its aftermath.
-func (r *run) measure(ctx context.Context, load *workload.Load) error {
+func (r *run) measure(ctx context.Context, clients *workload.Load) error {
 	event := r.spec.event()
 	earliest := time.Now().Add(max(warmUp, event.minUptime, r.spec.condition().minUptime))
 	if err := r.startApplications(ctx); err != nil {
 		return err
 	}
 
-	sleep(ctx, time.Until(earliest)-leadTime-grantPause)
+	load.Sleep(ctx, time.Until(earliest)-leadTime-grantPause)
 	resume := func() {}
 	if r.spec.condition().blocksApply {
 		// A member whose apply loop blocks in a grant holds the lessor's lock, so its raft loop blocks too
 		// at the next election. If chance decided that, the rounds would not test the same thing.
-		resume = load.SuspendGrants()
+		resume = clients.SuspendGrants()
 	}
-	sleep(ctx, grantPause)
+	load.Sleep(ctx, grantPause)
 	if !r.spec.condition().early {
 		if err := r.startCondition(ctx); err != nil {
 			return err
@@ -157,10 +158,10 @@ func (r *run) measure(ctx context.Context, load *workload.Load) error {
 		a.sendRequests(ctx, leadTime+window)
 	}
 	lastRequest := time.Now().Add(leadTime + window)
-	sleep(ctx, leadTime)
+	load.Sleep(ctx, leadTime)
 
 	if event.fault == nemesis.None {
-		sleep(ctx, window)
+		load.Sleep(ctx, window)
 		return nil
 	}
 
@@ -174,7 +175,7 @@ func (r *run) measure(ctx context.Context, load *workload.Load) error {
 
 	end := time.Now().Add(window)
 	err = r.injectEvent(ctx, scene)
-	sleep(ctx, time.Until(end))
+	load.Sleep(ctx, time.Until(end))
 	return err
 }
 
@@ -262,7 +263,7 @@ func (r *run) injectEvent(ctx context.Context, scene *nemesis.Scene) error {
 	injection, err := r.inject(ctx, fault, scene)
 	r.lab.forget(injection.Removed)
 	r.result.Changes = injection.Changes
-	sleep(ctx, event.lasts)
+	load.Sleep(ctx, event.lasts)
 	r.heal(ctx, "the event", injection)
 	return err
 }

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 // Availability is the workload name of the operations of a Cohort, the group of clients that
@@ -198,7 +199,7 @@ func (c *Cohort) recordMember(
 
 // repeat sends requests of the kind f, one at a time, until Finish is called.
 func (c *Cohort) repeat(ctx context.Context, client *cohortClient, f string) {
-	for p := c.load.newProcess(); !closed(c.stop) && ctx.Err() == nil; pause(ctx, requestPause) {
+	for p := c.load.newProcess(); !closed(c.stop) && ctx.Err() == nil; load.Sleep(ctx, requestPause) {
 		op := history.Op{Process: p.number, Workload: Availability, F: f, Value: history.Value{Key: c.Number}}
 		p.history.Do(&op, func() history.Type {
 			ctx, cancel := context.WithTimeout(ctx, requestDeadline)

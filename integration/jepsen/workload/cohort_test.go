@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {
@@ -43,7 +44,7 @@ func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {
 			return !slices.ContainsFunc(ops, func(op *history.Op) bool { return op.F == name })
 		})
 	}
-	for !requested() && pause(t.Context(), requestPause) {
+	for !requested() && load.Sleep(t.Context(), requestPause) {
 	}
 	if cohort.Finish(t.Context()); err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 const (
@@ -322,20 +323,10 @@ func (p *process) doAll(ctx context.Context, i int, ops []history.Op) {
 			if p.work(ctx, i, &op); op.Type == history.OK {
 				break
 			}
-			if try == finalTries || !pause(ctx, finalPause) {
+			if try == finalTries || !load.Sleep(ctx, finalPause) {
 				return
 			}
 		}
-	}
-}
-
-// pause waits for d or until ctx is done. It reports whether the full duration elapsed.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

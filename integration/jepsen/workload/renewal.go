@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 const (
@@ -31,7 +32,7 @@ func (l *Load) RenewLate(ctx context.Context, stop <-chan struct{}) {
 	defer holders.Wait()
 
 	rng := rand.New(rand.NewPCG(l.Seed, 0))
-	for i := 0; pause(ctx, lateLeaseInterval) && !closed(stop); i++ {
+	for i := 0; load.Sleep(ctx, lateLeaseInterval) && !closed(stop); i++ {
 		if l.grantsSuspended.Load() {
 			continue
 		}

@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 const (
@@ -56,7 +57,7 @@ func (w *watch) final(*Load) []history.Op {
 // last write or has made finalTries attempts.
 func (w *watch) runBackground(ctx context.Context, p *process, i int, stop <-chan struct{}) {
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
-	for from, tries := max(p.FirstRevision, 1), 0; tries < finalTries && pause(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
+	for from, tries := max(p.FirstRevision, 1), 0; tries < finalTries && load.Sleep(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
 		if closed(stop) {
 			if tries++; from > w.last.Load() {
 				return

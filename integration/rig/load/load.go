@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // An Op sends one request. It returns the raft term of the response, or 0 if that is of no interest.
@@ -163,11 +165,9 @@ func (c Closed) awaitNext(ctx context.Context, last Result) bool {
 	}
 
 	if last.Err != nil {
-		Sleep(ctx, c.Backoff)
-	} else {
-		Sleep(ctx, c.Think)
+		return Sleep(ctx, c.Backoff)
 	}
-	return ctx.Err() == nil
+	return Sleep(ctx, c.Think)
 }
 
 // Open is a loop that starts requests without waiting for earlier ones. All fields are required.
@@ -210,14 +210,10 @@ func (o Open) run(ctx context.Context, l *Load) {
 	}
 }
 
-// Sleep waits for the duration d, or until ctx is done.
-func Sleep(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
+// Sleep waits for the duration d, or until ctx is done. It reports whether ctx is still live.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	if d > 0 {
+		chans.Await(ctx, time.After(d))
 	}
-
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
+	return ctx.Err() == nil
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
@@ -58,7 +59,7 @@ func (steps schedule) inject(ctx context.Context, s *Scene, in *Injection) error
 	go func() {
 		defer close(done)
 		defer release()
-		for firstErr == nil && sleep(pausing, step.For) {
+		for firstErr == nil && load.Sleep(pausing, step.For) {
 			var more bool
 			step, more = next()
 			if !more {

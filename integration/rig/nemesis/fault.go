@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
@@ -144,17 +145,8 @@ func observe(ctx context.Context, check func() error) error {
 	defer cancel()
 	for {
 		err := check()
-		if err == nil || !sleep(ctx, observeInterval) {
+		if err == nil || !load.Sleep(ctx, observeInterval) {
 			return err
 		}
 	}
-}
-
-// sleep waits for d or until ctx is done. It reports whether ctx is still live.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -42,7 +43,7 @@ func MoveLeader(ctx context.Context, clients []*clientv3.Client, name string) er
 			return nil
 		case errors.Is(err, rpctypes.ErrPermissionDenied):
 			return fmt.Errorf("make %s the first leader: %w: use the user root, or remove first_leader", name, err)
-		case sleep(trying, transferRest):
+		case load.Sleep(trying, transferRest):
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		default:

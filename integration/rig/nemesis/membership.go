@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 const (
@@ -113,7 +115,7 @@ func requestChange(ctx context.Context, request string, send func(context.Contex
 		if err == nil {
 			return Change{Request: request}
 		}
-		if !errors.Is(err, rpctypes.ErrUnhealthy) || !sleep(ctx, observeInterval) {
+		if !errors.Is(err, rpctypes.ErrUnhealthy) || !load.Sleep(ctx, observeInterval) {
 			return Change{Request: request, Error: err.Error(), TimedOut: time.Since(sent) >= minChangeWait}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -53,7 +54,7 @@ func (d *driver) followLog(ctx context.Context, member int, log *bufio.Reader) e
 		part, err := log.ReadString('\n')
 		line += part
 		if errors.Is(err, io.EOF) {
-			sleep(ctx, logPollInterval)
+			load.Sleep(ctx, logPollInterval)
 			continue
 		}
 		if err != nil {

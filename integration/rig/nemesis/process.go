@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
 )
 
@@ -104,7 +105,7 @@ func restartWithPeerDown(ctx context.Context, s *Scene, in *Injection) error {
 	}
 
 	for range restarts {
-		if !sleep(ctx, min(restartPause, s.Duration)) {
+		if !load.Sleep(ctx, min(restartPause, s.Duration)) {
 			return ctx.Err()
 		}
 		m.Kill()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 const (
@@ -131,7 +132,7 @@ func restore(save backupFunc) injector {
 			return err
 		}
 		defer func() { _ = backup.Remove() }()
-		sleep(ctx, backupAge)
+		load.Sleep(ctx, backupAge)
 
 		in.Observed = h.Member.Name + " was started from a backup"
 		in.Down = members(in.victims)

@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -77,7 +78,7 @@ func (w *watcher) poll(ctx context.Context, member int, client *clientv3.Client)
 	// The client's own method Status would open a connection for each call.
 	maintenance := etcdserverpb.NewMaintenanceClient(client.ActiveConnection())
 
-	for sleep(ctx, w.interval) {
+	for load.Sleep(ctx, w.interval) {
 		pid := w.pid(member)
 		polling, cancel := context.WithTimeout(ctx, statusTimeout)
 		status, _ := maintenance.Status(polling, new(etcdserverpb.StatusRequest))
@@ -137,7 +138,7 @@ func (w *watcher) awaitLeader(ctx context.Context) (leadership, error) {
 		if complete && l.responds {
 			return l, nil
 		}
-		if !sleep(ctx, statusInterval) {
+		if !load.Sleep(ctx, statusInterval) {
 			return l, fmt.Errorf("wait for a leader before the timeline: %w", context.Cause(ctx))
 		}
 	}
