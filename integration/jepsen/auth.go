@@ -29,10 +29,9 @@ func authFlags(tmp string) ([]string, error) {
 	}, os.WriteFile(key, []byte(rand.Text()), 0o600)
 }
 
-// enableAuth enables authentication, and sets a token for all clients that the cluster creates
-// afterwards.
+// enableAuth enables authentication, and gives a token to the hosts' clients and to all later ones.
 func (l *lab) enableAuth(ctx context.Context) error {
-	client, err := l.cluster.Client()
+	client, err := l.Client()
 	if err != nil {
 		return err
 	}
@@ -50,7 +49,13 @@ func (l *lab) enableAuth(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("enable authentication: %w", errors.Join(addErr, grantErr, enableErr, err))
 		}
-		l.cluster.SetAuthToken(login.Token)
+
+		l.SetAuthToken(login.Token)
+		for _, h := range l.Hosts {
+			if err := h.Reconnect(ctx); err != nil {
+				return err
+			}
+		}
 		return nil
 	})
 }

@@ -80,39 +80,8 @@ var faultKinds = []faultKind{
 
 // scene describes the cluster for the fault f, given the host of the current leader.
 func (l *lab) scene(leaderHost int, f *Fault) *nemesis.Scene {
-	s := l.sceneOf(f.order(leaderHost))
+	s := nemesis.NewScene(l.Site, f.order(leaderHost)...)
 	s.Duration = f.For
 	s.Seed = l.test.faultSeed(l.faultCount)
 	return s
-}
-
-// sceneOf describes the cluster, with its hosts in the given order.
-func (l *lab) sceneOf(hosts []int) *nemesis.Scene {
-	other := Stock
-	if l.test.Transport == Stock {
-		other = DV
-	}
-	s := &nemesis.Scene{
-		Cluster:    l.cluster,
-		Links:      l.network,
-		Emulated:   l.emulated,
-		Membership: l,
-		Own:        l.test.server(l.test.Transport),
-		Other:      l.test.server(other),
-	}
-
-	for _, i := range hosts {
-		h := l.hosts[i]
-		s.Hosts = append(s.Hosts, nemesis.Host{
-			Index:      i,
-			Member:     h.member,
-			Syncs:      &h.disk.SyncGate,
-			MemoryDisk: h.disk.MemoryDisk,
-		})
-	}
-	return s
-}
-
-func (t *Test) server(transport string) nemesis.Server {
-	return nemesis.Server{Path: t.Binaries[transport].Path, Stock: transport == Stock}
 }

@@ -23,7 +23,7 @@ func (l *lab) watchOrder(ctx context.Context) (finish func() error) {
 	watching, cancel := context.WithCancel(ctx)
 
 	var wg sync.WaitGroup
-	for i := range l.hosts {
+	for i := range l.Hosts {
 		for _, read := range []func(context.Context, workload.Client){o.readTrace, o.readState} {
 			wg.Go(func() {
 				for load.Sleep(watching, orderPollInterval) {

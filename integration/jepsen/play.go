@@ -14,17 +14,15 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const (
-	// equipment is what a lab can provide to a timeline. It lacks whatever needs root.
-	equipment = nemesis.Links | nemesis.EmulatedLinks | nemesis.SyncGates | nemesis.MemoryDisks | nemesis.Servers
+	// equipment is what a lab can provide to a timeline.
+	equipment = ^site.Equipment(0)
 	// maxScenarioName bounds the part of a directory's name that describes the scenario, in bytes.
 	maxScenarioName = 120
-	// percent converts a probability to the unit of netns.Shape.Loss.
-	percent = 100
 )
 
 // A Scenario is one cell of a scenario file. Together with its Test, it holds all that a replay needs.
@@ -65,10 +63,10 @@ func (s *Scenario) validate(t *Test) error {
 	)
 }
 
-func (s *Scenario) needs() nemesis.Equipment {
+func (s *Scenario) needs() site.Equipment {
 	needs := nemesis.Needs(s.Timeline)
 	if s.RTT > 0 || s.Loss > 0 || len(s.Distances) > 0 {
-		needs |= nemesis.EmulatedLinks
+		needs |= site.EmulatedLinks
 	}
 	return needs
 }
@@ -87,7 +85,7 @@ func (s *Scenario) dirName() string {
 
 // CheckMachine returns an error if the test needs emulated links, and this user cannot create them.
 func (t *Test) CheckMachine() error {
-	if !t.needs(nemesis.EmulatedLinks) {
+	if !t.needs().Has(site.EmulatedLinks) {
 		return nil
 	}
 
@@ -99,15 +97,6 @@ func (t *Test) CheckMachine() error {
 	return tun.Close()
 }
 
-// shapeLinks gives all links the scenario's delay and the given probability of a loss.
-func (l *lab) shapeLinks(loss float64) netns.Shape {
-	shape := netns.Shape{Delay: l.test.Scenario.RTT / 2, Loss: percent * loss}
-	if l.emulated != nil {
-		nemesis.ShapeLinks(l.emulated, shape, l.test.Scenario.Distances)
-	}
-	return shape
-}
-
 // moveToFirstLeader anticipates the transfer of nemesis.Play, so that it does not disturb the clients.
 func (l *lab) moveToFirstLeader(ctx context.Context) error {
 	if l.test.Scenario == nil {
@@ -115,35 +104,27 @@ func (l *lab) moveToFirstLeader(ctx context.Context) error {
 	}
 
 	var clients []*clientv3.Client
-	for _, h := range l.hosts {
-		clients = append(clients, h.client)
+	for _, h := range l.Hosts {
+		clients = append(clients, h.Client())
 	}
 	return nemesis.MoveLeader(ctx, clients, l.test.Scenario.FirstLeader)
 }
 
 // play plays the scenario's timeline, and lets the cluster recover on links that lose no packets.
 func (r *run) play(ctx context.Context) {
-	var hosts []int
-	for i := range r.hosts {
-		hosts = append(hosts, i)
-	}
-
 	numbers := map[*timeline.Injection]int{}
 	play := nemesis.Play{
-		Scene:    r.sceneOf(hosts),
-		Timeline: r.test.Scenario.Timeline,
-		Duration: r.test.TimeLimit,
-		Seed:     r.test.Seed,
-		Shape:    r.shapeLinks(r.test.Scenario.Loss),
-		Report:   func(e nemesis.Event) { r.recordEvent(e, numbers) },
-
-		Distances:   r.test.Scenario.Distances,
+		Scene:       nemesis.NewScene(r.Site),
+		Timeline:    r.test.Scenario.Timeline,
+		Duration:    r.test.TimeLimit,
+		Seed:        r.test.Seed,
+		Report:      func(e nemesis.Event) { r.recordEvent(e, numbers) },
 		FirstLeader: r.test.Scenario.FirstLeader,
 	}
 	_, err := play.Run(ctx)
 	r.record(opFinish, "", func(*history.Value) error { return err })
 
-	r.shapeLinks(0)
+	r.SetLoss(0)
 	r.awaitRecovery(ctx, "")
 }
 

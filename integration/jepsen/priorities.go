@@ -39,12 +39,3 @@ func (t *Test) formatPriorities() string {
 	}
 	return strings.Join(words, ",")
 }
-
-// priorityCommand returns the wrapper that gives the member on a host its priority, or nil. It sets a variable
-// because the member may be swapped for stock etcd, which would refuse the flag.
-func (t *Test) priorityCommand(host int) []string {
-	if host >= len(t.Priorities) || !t.RunsDV() {
-		return nil
-	}
-	return []string{"env", fmt.Sprintf("ETCD_DV_LEADER_PRIORITY=%d", t.Priorities[host])}
-}

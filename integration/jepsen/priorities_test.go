@@ -1,6 +1,7 @@
 package jepsen
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -12,18 +13,17 @@ func TestPrioritiesReachTheirHostsAndTheCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for host, want := range []string{"env ETCD_DV_LEADER_PRIORITY=10", "env ETCD_DV_LEADER_PRIORITY=-5", ""} {
-		if got := strings.Join(test.priorityCommand(host), " "); got != want {
-			t.Errorf("the wrapper of host %d is %q, want %q", host, got, want)
-		}
+	const want = "[[--dv-leader-priority=10] [--dv-leader-priority=-5]]"
+	if got := fmt.Sprint(test.site().Server.HostArgs); got != want {
+		t.Errorf("the hosts have the flags %s, want %s", got, want)
 	}
 	if got := test.Command(); !strings.Contains(got, " --priorities=10,-5") {
 		t.Errorf("the command %q lacks the priorities", got)
 	}
 
 	test.Transport = Stock
-	if got := test.priorityCommand(0); got != nil {
-		t.Errorf("a test of stock etcd has the wrapper %q", got)
+	if got := test.site().Server.HostArgs; got != nil {
+		t.Errorf("a test of stock etcd has the flags %q", got)
 	}
 }
 

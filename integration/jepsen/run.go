@@ -74,7 +74,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if err := r.open(ctx, tmp); err != nil {
 		return err
 	}
-	watch := "raftdv dashboard --endpoints " + strings.Join(r.cluster.Endpoints(), ",")
+	watch := "raftdv dashboard --endpoints " + strings.Join(r.Endpoints(), ",")
 	if r.test.Availability {
 		watch += " --user " + authUser + ":" + authPassword
 	}
@@ -111,7 +111,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 func (r *run) warmUp(ctx context.Context) {
 	duration := min(r.test.Interval, maxWarmUp)
 	if s := r.test.Scenario; s != nil {
-		r.shapeLinks(s.Loss)
+		r.SetLoss(s.Loss)
 		duration = s.WarmUp
 	}
 	load.Sleep(ctx, duration)
@@ -172,6 +172,7 @@ func (r *run) awaitRecovery(ctx context.Context, fault string) bool {
 		return false // A member that the fault has stopped may still be down, which is no crash.
 	}
 	r.expectedDown = nil
+	r.updateRoaming()
 	r.recordCrashes()
 	return r.record(opRead, fault, func(v *history.Value) (err error) {
 		if err = retry(ctx, recoverTimeout, r.readFromAll); err == nil {
@@ -185,7 +186,7 @@ func (r *run) awaitRecovery(ctx context.Context, fault string) bool {
 // startCohort starts the group of clients that measures availability during the next fault.
 func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err error) {
 	cfg := workload.CohortConfig{Number: r.faultCount, User: authUser, Password: authPassword, SessionTTL: r.test.sessionTTL()}
-	for _, m := range r.cluster.Members() {
+	for _, m := range r.Members() {
 		cfg.Endpoints = append(cfg.Endpoints, workload.Endpoint{Member: m.Name, URL: m.ClientURL})
 	}
 	err = retry(ctx, recoverTimeout, func(context.Context) (err error) {
@@ -249,12 +250,12 @@ func (r *recorder) recordValue(name string, value history.Value, do func(*histor
 
 // readFromAll performs a linearizable read through every member.
 func (r *run) readFromAll(ctx context.Context) error {
-	for i, h := range r.hosts {
-		if h.member == nil {
+	for i, c := range r.clients() {
+		if c.Client == nil {
 			return fmt.Errorf("host %d has no running etcd member to read from", i+1)
 		}
-		if _, err := h.client.Get(ctx, "nemesis"); err != nil {
-			return fmt.Errorf("read through %s: %w", h.member.Name, err)
+		if _, err := c.Get(ctx, "nemesis"); err != nil {
+			return fmt.Errorf("read through %s: %w", c.Member, err)
 		}
 	}
 	return nil
@@ -262,7 +263,7 @@ func (r *run) readFromAll(ctx context.Context) error {
 
 // recordCrashes records every member that has exited unexpectedly, and restarts it.
 func (r *run) recordCrashes() {
-	for _, m := range r.cluster.Members() {
+	for _, m := range r.Members() {
 		if m.Pid() != 0 || slices.Contains(r.expectedDown, m) {
 			continue
 		}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 // longIntervals is the extra duration of a long-lasting fault, in multiples of Test.Interval.
@@ -107,12 +107,15 @@ func (t *Test) has(trait traits) bool {
 	return slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.traits&trait != 0 })
 }
 
-// needs reports whether any fault that the test can inject needs the given equipment.
-func (t *Test) needs(e nemesis.Equipment) bool {
+// needs returns the equipment for the faults that the test can inject.
+func (t *Test) needs() (all site.Equipment) {
 	if t.Scenario != nil {
-		return t.Scenario.needs().Has(e)
+		return t.Scenario.needs()
 	}
-	return slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.Needs.Has(e) })
+	for _, k := range t.kinds() {
+		all |= k.Needs
+	}
+	return all
 }
 
 // intervals returns the time that the schedule reserves for a fault and the pause after it, in

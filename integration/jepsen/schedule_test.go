@@ -8,13 +8,14 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 // sparesMajority reports whether some majority keeps running throughout a fault, with all links among it intact.
 func sparesMajority(f nemesis.Fault, members int) bool {
 	scene := new(nemesis.Scene)
 	for i := range members {
-		scene.Hosts = append(scene.Hosts, nemesis.Host{Index: i})
+		scene.Hosts = append(scene.Hosts, nemesis.Host{Host: &site.Host{Index: i}})
 	}
 
 	// A victim counts as a cut of the link to itself.

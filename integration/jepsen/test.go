@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
@@ -97,7 +97,9 @@ func (t *Test) Transports() []string {
 	return []string{t.Transport}
 }
 
-func (t *Test) swaps() bool { return slices.Contains(t.Nemeses, "swap") || t.needs(nemesis.Servers) }
+func (t *Test) swaps() bool {
+	return slices.Contains(t.Nemeses, "swap") || t.needs().Has(site.OtherServer)
+}
 
 // Validate returns an error that lists every invalid setting by the name of its flag.
 func (t *Test) Validate() error {

@@ -2,13 +2,10 @@ package storm
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
-	"al.essio.dev/pkg/shellescape"
 	"go.yaml.in/yaml/v4"
 
 	"github.com/raftdv/dv/integration/rig/timeline"
@@ -54,19 +51,4 @@ func describePriorities(priorities []int) string {
 		words = append(words, fmt.Sprintf("%s=%d", timeline.MemberName(member), priority))
 	}
 	return strings.Join(words, " ")
-}
-
-// writeLauncher writes a script to dir that executes the server with the priority of the member that its
-// arguments name, and returns its path. A trial gives all its members the same flags.
-func writeLauncher(dir, server string, priorities []int) (string, error) {
-	var script strings.Builder
-	script.WriteString("#!/bin/sh\ncase \" $* \" in\n")
-	for member, priority := range priorities {
-		fmt.Fprintf(&script, "*' --name %s '*) set -- \"$@\" --dv-leader-priority=%d ;;\n",
-			timeline.MemberName(member), priority)
-	}
-	fmt.Fprintf(&script, "esac\nexec %s \"$@\"\n", shellescape.Quote(server))
-
-	path := filepath.Join(dir, "etcd-dv")
-	return path, os.WriteFile(path, []byte(script.String()), 0o755)
 }

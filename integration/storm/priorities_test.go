@@ -1,7 +1,6 @@
 package storm
 
 import (
-	"os/exec"
 	"slices"
 	"testing"
 )
@@ -36,24 +35,6 @@ func TestFavoriteTakesOverInSimulatedTrials(t *testing.T) {
 		sum := summarize(t, s, t.TempDir(), Selection{}, s.Simulate)
 		if got := sum.values(Simulated, 0, "elections").Stat("max"); got != want {
 			t.Errorf("%v elections, want %v with:\n%s", got, want, text)
-		}
-	}
-}
-
-func TestLauncherGivesEachMemberItsPriority(t *testing.T) {
-	launcher, err := writeLauncher(t.TempDir(), "echo", []int{7, -3})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for name, want := range map[string]string{
-		"m1":  "--name m1 --x=a  b --dv-leader-priority=7\n",
-		"m2":  "--name m2 --x=a  b --dv-leader-priority=-3\n",
-		"m10": "--name m10 --x=a  b\n",
-	} {
-		got, err := exec.CommandContext(t.Context(), "sh", launcher, "--name", name, "--x=a  b").Output()
-		if string(got) != want {
-			t.Errorf("the server of %s got %q, %v, want %q", name, got, err, want)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 // realOverhead estimates the time that a cluster of real processes takes to start, recover and stop.
 const realOverhead = 5 * time.Second
 
-// Processes returns the configuration of real processes for a cell, without the programs, the seed and the
-// priorities. The error names each setting that real processes cannot reproduce. The faults are not checked.
+// Processes returns the configuration of real processes for a cell, without the programs and the seed.
+// The error names each setting that real processes cannot reproduce. The faults are not checked.
 func (s *Spec) Processes(c *Cell) (clusterbench.TrialConfig, error) {
 	transport := transportOf(c.Value("transport"))
 	heartbeat, election := c.raftTimers()
@@ -33,6 +33,7 @@ func (s *Spec) Processes(c *Cell) (clusterbench.TrialConfig, error) {
 		Loss:        c.float("loss"),
 		Distances:   c.Distances,
 		FirstLeader: c.FirstLeader,
+		Priorities:  c.Priorities,
 		Timeline:    c.Timeline,
 		WarmUp:      s.WarmUp,
 		Duration:    s.Duration,
@@ -106,19 +107,6 @@ func (t *realRunner) Try(trial uint64) (Result, error) {
 	// A second Ctrl-C must not end the process before it has removed the cluster and its files.
 	_, stop := signal.NotifyContext(t.ctx, os.Interrupt)
 	defer stop()
-
-	if c.Priorities != nil {
-		dir, err := os.MkdirTemp("", "raftdv-storm-")
-		if err != nil {
-			return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
-		}
-		defer os.RemoveAll(dir)
-
-		cfg.DV, err = writeLauncher(dir, cfg.DV, c.Priorities)
-		if err != nil {
-			return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
-		}
-	}
 
 	r, err := clusterbench.RunTrial(t.ctx, cfg)
 	switch {

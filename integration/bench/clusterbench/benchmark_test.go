@@ -36,8 +36,8 @@ func TestSchedulesGroupAndAlternateTheSystems(t *testing.T) {
 func TestLostWriteFailsBenchmarkAndIsNotRecorded(t *testing.T) {
 	loseWrite := func(ctx context.Context, s *system) (measure.Numbers, error) {
 		key := load.NewKey()
-		_, putErr := s.ledger.Put(ctx, s.clients[s.leader], key, 1)
-		_, deleteErr := s.clients[s.leader].Delete(ctx, key)
+		_, putErr := s.ledger.Put(ctx, s.client(s.leader), key, 1)
+		_, deleteErr := s.client(s.leader).Delete(ctx, key)
 		return measure.Numbers{"writes": 1}, errors.Join(putErr, deleteErr)
 	}
 	p := plan{

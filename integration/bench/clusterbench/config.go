@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 // Names under which the systems appear in results.
@@ -64,15 +64,14 @@ type Programs struct {
 	// StockArgs and DVArgs are additional arguments for the members of each system.
 	StockArgs []string
 	DVArgs    []string
-	// TLS enables TLS for peers and clients. It needs loopback, or clusterSpec.localClients.
+	// TLS enables TLS for peers and clients.
 	TLS bool
 	// PeerTLS enables TLS for peers, with a certificate for each member as --dv-audit=strict requires.
 	PeerTLS bool
 	// Dir is the parent of the data directories. The default is a tmpfs if there is one, and
 	// otherwise the temporary directory.
 	Dir string
-	// Logs optionally names a directory to which the members' logs are copied when a cluster shuts
-	// down.
+	// Logs optionally names a directory that keeps the members' logs.
 	Logs string
 	// Progress, if not nil, receives progress messages.
 	Progress func(format string, args ...any)
@@ -92,21 +91,21 @@ func (p *Programs) withMutualTLS() Programs {
 	return secure
 }
 
-// command returns a configuration that runs the named system. The user's arguments follow args, so
-// that they take precedence.
-func (p *Programs) command(system string, args []string) cluster.Config {
-	if system == Stock {
-		return cluster.Config{Binary: p.Stock, Args: slices.Concat(args, p.StockArgs), TLS: p.TLS}
-	}
+// servers returns the server of the named system, and the one for which a fault can swap it. The user's
+// arguments follow those of the spec, so that they take precedence.
+func (p *Programs) servers(system string, spec clusterSpec) (own, other site.Server) {
+	isOurs := func(arg string) bool { return strings.HasPrefix(arg, "--dv-") }
+	common := slices.DeleteFunc(slices.Clone(spec.args), isOurs)
 
-	cfg := cluster.Config{Binary: p.DV, Args: slices.Concat(args, p.DVArgs), TLS: p.TLS}
-	if system == withDirect || system == withOrder {
-		cfg.Args = append(cfg.Args, "--dv-delivery="+system)
+	stock := site.Server{Path: p.Stock, Stock: true, Args: slices.Concat(common, p.StockArgs)}
+	dv := site.Server{Path: p.DV, Args: slices.Concat(spec.args, p.DVArgs), HostArgs: site.PriorityArgs(spec.priorities)}
+	switch system {
+	case Stock:
+		return stock, dv
+	case withDirect, withOrder:
+		dv.Args = append(dv.Args, "--dv-delivery="+system)
 	}
-	if p.Sidecar != "" {
-		cfg.Sidecar = []string{p.Sidecar, "sidecar"}
-	}
-	return cfg
+	return dv, stock
 }
 
 // dir returns the parent of the data directories.

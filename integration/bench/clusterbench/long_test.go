@@ -107,7 +107,7 @@ func TestFaultFreeBenchmarkCountsDrainAndTransfer(t *testing.T) {
 	go func() {
 		// The first write shows that the measurement has begun.
 		poll.Within(poll.Timeout, func() bool { return s.ledger.Writes() > 0 })
-		_, err := s.clients[leader].Defragment(t.Context(), leader.ClientURL)
+		_, err := s.client(leader).Defragment(t.Context(), leader.ClientURL)
 		defragmented <- err
 	}()
 

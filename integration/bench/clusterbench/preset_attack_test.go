@@ -83,7 +83,7 @@ func TestFaultRunCountsLeaderChange(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		_, err := s.clients[s.leader].MoveLeader(ctx, to.Header.MemberId)
+		_, err := s.client(s.leader).MoveLeader(ctx, to.Header.MemberId)
 		return err
 	}
 	o, err := faultRun{

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 const (
@@ -177,11 +178,11 @@ func (c CostConfig) plan(group costGroup) plan {
 
 func costCluster() clusterSpec {
 	return clusterSpec{
-		members:     minMembers,
-		ethernetMTU: true,
-		valueSize:   putBytes,
-		settleFor:   500 * time.Millisecond,
-		prepare:     fillForCost,
+		members:   minMembers,
+		needs:     site.SharedNamespace,
+		valueSize: putBytes,
+		settleFor: 500 * time.Millisecond,
+		prepare:   fillForCost,
 	}
 }
 

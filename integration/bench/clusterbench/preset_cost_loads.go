@@ -108,7 +108,7 @@ func (l costLoad) turn(ctx context.Context, s, resting *system) (measure.Numbers
 func (l costLoad) send(ctx context.Context, s *system) (measure.Values, error) {
 	var members []*clientv3.Client
 	for _, m := range s.cluster.Members() {
-		members = append(members, s.clients[m])
+		members = append(members, s.client(m))
 	}
 	return l.sendThrough(ctx, members, s.ledger)
 }
@@ -195,14 +195,14 @@ func awaitEvents(watcher clientv3.WatchChan, next, last int64) error {
 func (s *system) watch(ctx context.Context, n int) []clientv3.WatchChan {
 	members := s.cluster.Members()
 	return inParallel(n, func(i int) clientv3.WatchChan {
-		return s.clients[members[i%len(members)]].Watch(ctx, load.Prefix, clientv3.WithPrefix())
+		return s.client(members[i%len(members)]).Watch(ctx, load.Prefix, clientv3.WithPrefix())
 	})
 }
 
 // revision waits until all members have applied the acknowledged writes, and returns their revision.
 func (s *system) revision(ctx context.Context) (revision int64, err error) {
 	for i, m := range s.cluster.Members() {
-		resp, err := s.clients[m].Get(ctx, existingKey)
+		resp, err := s.client(m).Get(ctx, existingKey)
 		if err != nil {
 			return 0, fmt.Errorf("read the revision of %s: %w", m.Name, err)
 		}

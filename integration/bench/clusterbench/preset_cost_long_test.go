@@ -75,7 +75,7 @@ func TestWastefulServerMissesCostBudget(t *testing.T) {
 
 func TestCostRejectsPutsThatWereAcknowledgedButNotApplied(t *testing.T) {
 	s := openCostSystem(t, Stock)
-	cli := s.clients[s.leader]
+	cli := s.client(s.leader)
 	cli.KV = acceptingKV{KV: cli.KV}
 
 	puts := costLoad{requests: 9, clients: 1, valueSize: putBytes}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
-	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
 )
 
@@ -150,7 +150,7 @@ func (c deliveryCase) cluster() clusterSpec {
 	spec := clusterSpec{members: c.members, args: etcdArgs, valueSize: putBytes}
 	switch c.network {
 	case NetworkClose:
-		spec.needs = nemesis.Links
+		spec.needs = site.Links
 	case NetworkApart:
 		spec.rtt = deliveryRTT
 	case NetworkDistant:
@@ -163,7 +163,7 @@ func (c deliveryCase) cluster() clusterSpec {
 // moveFollowerAway delays the links of the first follower.
 func moveFollowerAway(_ context.Context, s *system) error {
 	links := netns.Around(s.index(s.followers()[0]), s.spec.members)
-	s.env.emulated.Set(netns.Shape{Delay: deliveryRTT / 2}, links...)
+	s.site.Emulated.Set(netns.Shape{Delay: deliveryRTT / 2}, links...)
 	return nil
 }
 

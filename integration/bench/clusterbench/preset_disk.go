@@ -158,7 +158,7 @@ func (c DiskConfig) cluster() clusterSpec {
 
 // writeExisting writes existingKey through the leader.
 func writeExisting(ctx context.Context, s *system) error {
-	write := load.Put(s.clients[s.leader], s.ledger, existingKey, 1).Do(ctx, requestTimeout)
+	write := load.Put(s.client(s.leader), s.ledger, existingKey, 1).Do(ctx, requestTimeout)
 	if write.Err != nil {
 		return fmt.Errorf("the %s cluster did not acknowledge its first write: %w", s.name, write.Err)
 	}

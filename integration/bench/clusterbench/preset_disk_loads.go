@@ -112,7 +112,7 @@ func (t diskTurn) puts(ctx context.Context) (window, error) {
 }
 
 func (t diskTurn) putsAtSlowLeader(ctx context.Context) (window, error) {
-	disk := t.env.slowDisks.Disk(t.index(t.leader))
+	disk := t.site.SlowDisks.Disk(t.index(t.leader))
 	disk.SetDelay(slowFactor * t.spec.disk.Delay)
 	defer disk.SetDelay(t.spec.disk.Delay)
 
@@ -183,7 +183,8 @@ func (s *system) verifyNoLeases(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 
-	for m, cli := range s.clients {
+	for _, m := range s.cluster.Members() {
+		cli := s.client(m)
 		readErr := readExisting(ctx, cli) // the member has applied all revocations when this returns
 		left, err := cli.Leases(ctx)
 		if err := errors.Join(readErr, err); err != nil {

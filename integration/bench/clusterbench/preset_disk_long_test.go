@@ -46,7 +46,7 @@ func TestDiskBenchmarkDetectsWrongState(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.close()
-	cli, key := s.clients[s.leader], load.NewKey()
+	cli, key := s.client(s.leader), load.NewKey()
 	revision, err := s.ledger.Update(ctx, cli, ledger.Update{Key: key, Number: 1})
 	if err := errors.Join(err, s.verify(ctx), s.verifyNoLeases(ctx), readExisting(ctx, cli)); err != nil {
 		t.Fatal(err)

@@ -59,7 +59,7 @@ func (c failoverCase) client(ctx context.Context, s *system, m *cluster.Member) 
 		return nil, err
 	}
 
-	cli := s.clients[m]
+	cli := s.client(m)
 	switch c.Request {
 	case RequestWrite:
 		return load.Insert(cli, s.ledger), nil

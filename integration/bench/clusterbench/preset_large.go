@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 const (
@@ -179,7 +180,7 @@ func (c LargeConfig) plan(row LargeRow) plan {
 		prepare:   func(ctx context.Context, s *system) error { return c.prepare(ctx, s, row.group) },
 	}
 	if row.rtt == 0 {
-		spec.ethernetMTU = true
+		spec.needs = site.SharedNamespace
 	} else {
 		spec.rtt = row.rtt
 		spec.mtu = zoneMTU
@@ -294,13 +295,13 @@ func (t *largeTurn) timed(operation func() error) error {
 	return err
 }
 
-func (t *largeTurn) atLeader() *clientv3.Client   { return t.clients[t.leader] }
-func (t *largeTurn) atFollower() *clientv3.Client { return t.clients[t.followers()[0]] }
+func (t *largeTurn) atLeader() *clientv3.Client   { return t.client(t.leader) }
+func (t *largeTurn) atFollower() *clientv3.Client { return t.client(t.followers()[0]) }
 
 // atAny returns the client of a member, so that consecutive values of i are spread over all members.
 func (t *largeTurn) atAny(i int) *clientv3.Client {
 	members := t.cluster.Members()
-	return t.clients[members[i%len(members)]]
+	return t.client(members[i%len(members)])
 }
 
 // wantCount returns an error that wraps errWrongWork unless got equals want.

@@ -16,7 +16,7 @@ import (
 )
 
 func (t *largeTurn) snapshot(ctx context.Context) error {
-	file, err := os.CreateTemp(t.dir, "snapshot-")
+	file, err := os.CreateTemp(t.cluster.Dir(), "snapshot-")
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (t *largeTurn) hash(ctx context.Context) error {
 	members := t.cluster.Members()
 	hashes := make([]uint32, len(members))
 	hashAt := func(i, _ int) error {
-		resp, err := t.clients[members[i]].HashKV(ctx, members[i].ClientURL, revision)
+		resp, err := t.client(members[i]).HashKV(ctx, members[i].ClientURL, revision)
 		if err != nil {
 			return err
 		}
@@ -119,7 +119,7 @@ func (t *largeTurn) defragment(ctx context.Context) error {
 	}
 
 	err = t.timed(func() error {
-		_, err := t.clients[m].Defragment(ctx, m.ClientURL)
+		_, err := t.client(m).Defragment(ctx, m.ClientURL)
 		return err
 	})
 	if err != nil {

@@ -80,7 +80,7 @@ func (t *largeTurn) readmit(ctx context.Context, id uint64, peerURL string) erro
 	// The new member exits if it asks a peer that has not applied the changes.
 	for _, m := range t.cluster.Members() {
 		if m.PeerURL != peerURL {
-			err = errors.Join(err, readExisting(ctx, t.clients[m]))
+			err = errors.Join(err, readExisting(ctx, t.client(m)))
 		}
 	}
 	return err
@@ -118,7 +118,7 @@ func (t *largeTurn) catchUp(ctx context.Context) error {
 	if err := t.timed(func() error { return t.startAndServe(ctx, m) }); err != nil {
 		return err
 	}
-	return t.ledger.Verify(ctx, t.clients[m])
+	return t.ledger.Verify(ctx, t.client(m))
 }
 
 // putAtLeader adds n entries to the log.
@@ -157,7 +157,7 @@ func (t *largeTurn) startAndServe(ctx context.Context, members ...*cluster.Membe
 		// Member.WaitReady probes too rarely for a measurement.
 		var resp *clientv3.GetResponse
 		err := retry(ctx, func() (err error) {
-			resp, err = t.clients[m].Get(ctx, key)
+			resp, err = t.client(m).Get(ctx, key)
 			return err
 		})
 		if err != nil {
@@ -172,9 +172,9 @@ func (t *largeTurn) checkStore(ctx context.Context, m *cluster.Member) error {
 	keys := objectKeys(storedKind(kinds-1), t.size.keysOfKind())
 	last := keys[len(keys)-1:]
 
-	resp, err := t.clients[m].Get(ctx, last[0])
+	resp, err := t.client(m).Get(ctx, last[0])
 	if err != nil {
 		return err
 	}
-	return errors.Join(checkObjects(resp.Kvs, last, false), checkCount(ctx, t.clients[m], storePrefix, t.size.Keys))
+	return errors.Join(checkObjects(resp.Kvs, last, false), checkCount(ctx, t.client(m), storePrefix, t.size.Keys))
 }

@@ -79,7 +79,8 @@ func TestLargeRejectsWrongAnswers(t *testing.T) {
 	mustFail("range", "range-keys", "list", "pages", "count", "txn-gets", "compact", "defragment")
 	mustFail("restart", "recover", "replace")
 
-	for _, cli := range s.clients {
+	for _, h := range s.site.Hosts {
+		cli := h.Client()
 		cli.KV = acceptingKV{KV: cli.KV}
 	}
 	mustFail("catch-up", "burst")

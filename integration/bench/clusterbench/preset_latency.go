@@ -194,13 +194,12 @@ func (c LatencyConfig) plan(z zones) plan {
 
 	return plan{
 		cluster: clusterSpec{
-			members:      c.Members,
-			args:         etcdArgs,
-			disk:         &z.disk,
-			rtt:          z.rtt,
-			mtu:          zoneMTU,
-			localClients: true,
-			settleFor:    500 * time.Millisecond,
+			members:   c.Members,
+			args:      etcdArgs,
+			disk:      &z.disk,
+			rtt:       z.rtt,
+			mtu:       zoneMTU,
+			settleFor: 500 * time.Millisecond,
 		},
 		rounds:   c.Pairs,
 		schedule: sideBySide,
@@ -223,7 +222,7 @@ func (c LatencyConfig) measure(ctx context.Context, r round) error {
 	stores := map[*system]*objectStore{}
 	for _, s := range r.systems {
 		stores[s] = newObjectStore(s.ledger, storedObjects)
-		if err := stores[s].fill(ctx, s.clients[s.leader]); err != nil {
+		if err := stores[s].fill(ctx, s.client(s.leader)); err != nil {
 			return fmt.Errorf("create the objects in the %s cluster: %w", s.name, err)
 		}
 	}

@@ -163,7 +163,7 @@ func (sc LinkScenario) writers(s *system) load.Closed {
 // impair injects the scenario's fault when it is due in a measurement of length d.
 func (sc LinkScenario) impair(ctx context.Context, o *outage, d time.Duration) error {
 	if sc.from == atStart {
-		o.adopt(o.system.env.impairment)
+		o.adopt(o.system.impairment)
 		return nil
 	}
 
@@ -185,7 +185,7 @@ func (l *laggard) miss(ctx context.Context, s *system, size int) error {
 
 	s.ledger.ValueSize = missedValue
 	for range size / missedValue {
-		write := load.Insert(s.clients[s.leader], s.ledger).Do(ctx, requestTimeout)
+		write := load.Insert(s.client(s.leader), s.ledger).Do(ctx, requestTimeout)
 		if write.Err != nil {
 			return fmt.Errorf("write while one follower is stopped: %w: the cluster is unhealthy", write.Err)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 // partitionTimeout bounds each write attempt, because a member without a leader blocks writes.
@@ -67,7 +68,7 @@ func RunPartitions(ctx context.Context, cfg PartitionConfig, report func(measure
 	scenarios, _ := selectByName(PartitionScenarios(), cfg.Scenarios)
 	for _, sc := range scenarios {
 		b.plans = append(b.plans, plan{
-			cluster: clusterSpec{members: sc.Members, needs: nemesis.Links},
+			cluster: clusterSpec{members: sc.Members, needs: site.Links},
 			rounds:  cfg.Trials,
 			cases: []benchCase{{
 				name: sc.Name,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 // reachable returns the members that are connected to from, directly or indirectly, by links that
@@ -96,7 +97,7 @@ func stepsWithin(s PartitionScenario, d time.Duration) (steps []nemesis.Step) {
 
 	scene := new(nemesis.Scene)
 	for i := range s.Members {
-		scene.Hosts = append(scene.Hosts, nemesis.Host{Index: i})
+		scene.Hosts = append(scene.Hosts, nemesis.Host{Host: &site.Host{Index: i}})
 	}
 	for step := range s.fault.Steps(scene) {
 		steps = append(steps, step)

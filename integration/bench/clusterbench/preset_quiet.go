@@ -11,13 +11,18 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/guard"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/internal/ops/sidecar"
 )
 
 // burn is a shell script that keeps one CPU busy until its standard input is closed.
 const burn = `while :; do :; done >/dev/null 2>&1 & echo ready; cat >/dev/null; kill $!`
+
+// limitPeriod is the period of the CPU quota, which is also the default of Kubernetes.
+const limitPeriod = 100 * time.Millisecond
 
 // quietArgs enable compaction on both systems, so that a long run does not fill the database.
 var quietArgs = []string{"--auto-compaction-mode=revision", "--auto-compaction-retention=10000"}
@@ -75,7 +80,7 @@ func RunQuiet(ctx context.Context, cfg QuietConfig, report func(measure.Result))
 	}
 
 	p := plan{
-		cluster: clusterSpec{members: cfg.Members, args: quietArgs, cpuPercent: cfg.Throttle},
+		cluster: clusterSpec{members: cfg.Members, args: quietArgs},
 		rounds:  1,
 		cases: []benchCase{{
 			name: "no fault",
@@ -89,6 +94,9 @@ func RunQuiet(ctx context.Context, cfg QuietConfig, report func(measure.Result))
 			measure: once(cfg.measure),
 		}},
 	}
+	if cfg.Throttle > 0 {
+		p.cluster.needs = site.CPUGroups
+	}
 	if cfg.Alone {
 		p.systems = []string{DV}
 	}
@@ -98,6 +106,9 @@ func RunQuiet(ctx context.Context, cfg QuietConfig, report func(measure.Result))
 }
 
 func (c QuietConfig) measure(ctx context.Context, s *system) (measure.Numbers, error) {
+	if err := c.eachLimit(s, func(g *fault.CPUGroup) error { return g.Limit(c.Throttle, limitPeriod) }); err != nil {
+		return nil, err
+	}
 	stopHogs, err := startCPUHogs(runtime.NumCPU())
 	if err != nil {
 		return nil, err
@@ -117,7 +128,7 @@ func (c QuietConfig) measure(ctx context.Context, s *system) (measure.Numbers, e
 			// The members have been short of CPU time since before the warm-up.
 			o.undo = func(context.Context) error {
 				stopHogs()
-				return s.env.limits.lift()
+				return c.eachLimit(s, (*fault.CPUGroup).Lift)
 			}
 			return nil
 		},
@@ -153,6 +164,16 @@ func (c QuietConfig) measure(ctx context.Context, s *system) (measure.Numbers, e
 		n["posts"], err = s.posts()
 	}
 	return n, err
+}
+
+// eachLimit calls do for the cgroup of each member, if the members are throttled.
+func (c QuietConfig) eachLimit(s *system, do func(*fault.CPUGroup) error) (err error) {
+	for _, h := range s.site.Hosts {
+		if c.Throttle > 0 {
+			err = errors.Join(err, do(h.CPU))
+		}
+	}
+	return err
 }
 
 // transfers returns how many transfers of leadership the members have begun because of their health.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -25,8 +25,8 @@ const (
 	// trialSettleFor replaces settleFor in a trial, whose cluster has minUptime to come to rest.
 	trialSettleFor = 2 * pollEvery
 
-	// trialEquipment is what a trial can provide. All of it needs root.
-	trialEquipment = nemesis.Links | nemesis.EmulatedLinks | nemesis.SyncGates | nemesis.CPUGroups
+	// trialEquipment is what a trial can provide.
+	trialEquipment = ^site.Equipment(0)
 )
 
 // TrialConfig configures RunTrial, which plays a timeline on a real cluster.
@@ -45,6 +45,8 @@ type TrialConfig struct {
 	Distances timeline.Distances
 	// FirstLeader, if not empty, names the member that leads when the timeline starts.
 	FirstLeader string
+	// Priorities holds the leader priorities of the first members. Stock etcd ignores them.
+	Priorities []int
 
 	Timeline timeline.Timeline
 	// WarmUp is how long clients write before the timeline, and Duration is the length of the timeline.
@@ -111,14 +113,13 @@ func (c TrialConfig) Validate() error {
 	errs.add(c.Loss < 0 || c.Loss >= 1, "invalid loss %v: use a probability below 1", c.Loss)
 	errs.add(c.WarmUp < 0, "invalid warm-up %v: must not be negative", c.WarmUp)
 	errs.positive("duration", c.Duration)
-	errs.add(c.TLS && c.needs() != 0, "TLS for clients excludes emulated links, disks and CPUs: use it only for peers")
 	return errors.Join(errs...)
 }
 
-func (c TrialConfig) needs() nemesis.Equipment {
+func (c TrialConfig) needs() site.Equipment {
 	needs := nemesis.Needs(c.Timeline)
 	if c.RTT > 0 || c.Loss > 0 || len(c.Distances) > 0 {
-		needs |= nemesis.EmulatedLinks
+		needs |= site.EmulatedLinks
 	}
 	return needs
 }
@@ -134,6 +135,7 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 	spec := clusterSpec{
 		members:      cfg.Members,
 		args:         cfg.Args,
+		priorities:   cfg.Priorities,
 		valueSize:    cfg.Size,
 		needs:        cfg.needs(),
 		rtt:          cfg.RTT,
@@ -155,20 +157,17 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 	// The first writes connect the clients, and leave something to read back even if all others fail.
 	var puts, probes []load.Op
 	for _, m := range s.cluster.Members() {
-		put := load.Insert(s.clients[m], s.ledger)
+		put := load.Insert(s.client(m), s.ledger)
 		if err := put.Do(ctx, requestTimeout).Err; err != nil {
 			return TrialResult{}, fmt.Errorf("write through %s before the warm-up: %w", m.Name, err)
 		}
 		puts = append(puts, put)
-		probes = append(probes, load.InsertSized(s.clients[m], s.ledger, min(c.Size, timeline.MaxProbeSize)))
+		probes = append(probes, load.InsertSized(s.client(m), s.ledger, min(c.Size, timeline.MaxProbeSize)))
 	}
 	load.Sleep(ctx, minUptime-c.WarmUp-time.Since(s.readyAt))
 
-	shape := netns.Shape{Delay: c.RTT / 2, Loss: 100 * c.Loss}
-	if c.Loss > 0 {
-		nemesis.ShapeLinks(s.env.emulated, shape, c.Distances)
-		defer nemesis.ShapeLinks(s.env.emulated, netns.Shape{Delay: shape.Delay}, c.Distances)
-	}
+	s.site.SetLoss(c.Loss)
+	defer s.site.SetLoss(0)
 
 	clients := newTrialLoad(c, puts, probes)
 	stop := inBackground(ctx, clients.run)
@@ -180,8 +179,6 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 		Timeline:    c.Timeline,
 		Duration:    c.Duration,
 		Seed:        c.Seed,
-		Shape:       shape,
-		Distances:   c.Distances,
 		FirstLeader: c.FirstLeader,
 		Report:      clients.observe,
 	}.Run(ctx)

@@ -30,7 +30,7 @@ func TestTrialConfigReportsAllErrors(t *testing.T) {
 
 	for _, want := range []string{
 		"/no/stock", "/no/dv", `system "neither"`, "10 members", "loss 1", "1h0m0s", "0 writes", "-1 bytes",
-		`fault "nonsense"`, "fault campaign", "fault swap", "phase suspicion",
+		`fault "nonsense"`, "fault campaign", "phase suspicion",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in the error, got %v", want, err)

@@ -221,7 +221,7 @@ func (s *system) usage() (u usage, err error) {
 	}
 
 	if s.spec.countPackets {
-		sent, err := s.env.hosts().Sent()
+		sent, err := s.site.Namespaces.Sent()
 		if err != nil {
 			return u, err
 		}

@@ -76,7 +76,7 @@ func TestChangesOfLeaderAndRouteAreCounted(t *testing.T) {
 
 	const dropUDP = `nft 'add table inet t; add chain inet t c { type filter hook input priority 0; };` +
 		` add rule inet t c meta l4proto udp drop'`
-	if err := s.env.loopback.Run(t.Context(), 0, dropUDP); err != nil {
+	if err := s.site.Namespaces.Run(t.Context(), 0, dropUDP); err != nil {
 		t.Fatal(err)
 	}
 	if !poll.Within(poll.Timeout, func() bool { return newChanges(t, s)["route_changes"] > 0 }) {

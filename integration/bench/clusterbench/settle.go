@@ -48,7 +48,7 @@ func (s *system) status(ctx context.Context, m *cluster.Member, timeout time.Dur
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	st, err := s.clients[m].Status(ctx, m.ClientURL)
+	st, err := s.client(m).Status(ctx, m.ClientURL)
 	if err != nil {
 		return nil
 	}
@@ -144,7 +144,7 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 		// writes, until it applies another entry. If this write fails, the next uses another member.
 		if !ok && time.Since(nudged) >= nudgeEvery {
 			through := members[nudges%len(members)]
-			load.Insert(s.clients[through], s.ledger).Do(ctx, nudgeEvery)
+			load.Insert(s.client(through), s.ledger).Do(ctx, nudgeEvery)
 			nudged = time.Now()
 			nudges++
 		}

@@ -198,7 +198,7 @@ func TestVerifyDetectsLostWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.close()
-	cli, key := s.clients[s.leader], load.NewKey()
+	cli, key := s.client(s.leader), load.NewKey()
 	if r := load.Put(cli, s.ledger, key, 1).Do(t.Context(), 5*time.Second); r.Err != nil {
 		t.Fatal(r.Err)
 	}

@@ -12,43 +12,40 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/guard"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const verifyTimeout = 2 * time.Minute
 
+// ErrUnavailable is returned if this machine or user cannot inject the requested fault.
+var ErrUnavailable = guard.ErrUnavailable
+
 // A clusterSpec describes a cluster, in the same way for all systems. Only members is required.
 type clusterSpec struct {
-	members   int
-	args      []string // additional arguments for the members
-	valueSize int      // minimum size in bytes of the values that loads write
-	logDir    string   // subdirectory of Programs.Logs
+	members    int
+	args       []string // additional arguments for the members
+	valueSize  int      // minimum size in bytes of the values that loads write
+	logDir     string   // subdirectory of Programs.Logs
+	priorities []int    // of the first members of etcd-dv
 
-	// needs may include nemesis.FreezableDisks and anything in trialEquipment.
-	needs nemesis.Equipment
+	needs site.Equipment
 	// rtt selects emulated links with this round-trip time.
 	rtt time.Duration
 	// distances replaces rtt between sites. It needs emulated links.
 	distances timeline.Distances
 	// mtu, if not 0, is the MTU of the emulated links.
 	mtu int
-	// localClients makes clients connect over TCP from their member's namespace, instead of over a Unix
-	// socket, so that they can use TLS. It needs emulated links.
-	localClients bool
-	// ethernetMTU runs all members in one namespace, whose loopback device has an MTU of 1500 bytes. The
-	// usual 64 KiB would spare UDP most of its cost. It excludes rtt and links in needs.
-	ethernetMTU bool
 	// splitHTTP sets --listen-client-http-urls.
 	splitHTTP bool
 	// disk selects emulated disks.
 	disk *slowdisk.Model
-	// cpuPercent limits each member to a share of one CPU, once the cluster is stable.
-	cpuPercent int
-	// countPackets makes the steady runner count the members' packets. It needs nemesis.Links or rtt.
+	// countPackets makes the steady runner count the members' packets. It needs site.Links or rtt.
 	countPackets bool
 	// impairment is a fault of the network that begins before the members start.
 	impairment *nemesis.Fault
@@ -67,15 +64,14 @@ type clusterSpec struct {
 type system struct {
 	name        string
 	spec        clusterSpec
-	dir         string
-	logs        string // directory to copy the members' logs to
-	hasSidecars bool   // the members are stock etcd with sidecars
+	hasSidecars bool // the members are stock etcd with sidecars
 
-	env     environment
-	cluster *cluster.Cluster
-	clients map[*cluster.Member]*clientv3.Client
-	ledger  *ledger.Ledger
-	readyAt time.Time // when all members first served clients
+	site    *site.Site
+	cluster *cluster.Cluster // that of the site
+	// impairment is the injection of clusterSpec.impairment.
+	impairment *nemesis.Injection
+	ledger     *ledger.Ledger
+	readyAt    time.Time // when all members first served clients
 
 	// fabrics lists the fabrics that the cluster used after startup. After a fault, the cluster
 	// counts as recovered only once it uses no others.
@@ -90,70 +86,66 @@ func (s *system) String() string { return s.name }
 
 // openSystem starts a cluster of the named system, and waits until it is stable.
 func openSystem(ctx context.Context, name string, p Programs, spec clusterSpec) (*system, error) {
-	s := &system{
-		name:    name,
-		spec:    spec,
-		clients: map[*cluster.Member]*clientv3.Client{},
-		ledger:  ledger.New(load.Prefix),
-	}
-
-	err := s.start(ctx, p)
-	if err == nil {
-		err = s.prepare(ctx)
-	}
+	s := &system{name: name, spec: spec, hasSidecars: name != Stock && p.Sidecar != "", ledger: ledger.New(load.Prefix)}
+	cfg, err := s.describe(p)
 	if err != nil {
+		return nil, err
+	}
+	cfg.Prepare = func(at *site.Site) error { return s.prepareNetwork(ctx, at) }
+
+	s.site, err = site.Open(ctx, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("start the %s cluster: %w", name, err)
+	}
+	s.cluster = s.site.Cluster
+	s.readyAt = time.Now()
+
+	if err := s.prepare(ctx); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
 	return s, nil
 }
 
-// start creates the environment, the members and their clients.
-func (s *system) start(ctx context.Context, p Programs) (err error) {
-	if err := s.env.open(ctx, s.spec, p.dir()); err != nil {
-		return err
+// describe returns the description of the system's site, and creates the directory for its logs.
+func (s *system) describe(p Programs) (site.Config, error) {
+	cfg := site.Config{
+		Cluster:   cluster.Config{Size: s.spec.members, TLS: p.TLS, PeerTLS: p.PeerTLS, SplitHTTP: s.spec.splitHTTP},
+		TempDir:   p.dir(),
+		Needs:     s.spec.needs,
+		RTT:       s.spec.rtt,
+		Distances: s.spec.distances,
+		Disk:      s.spec.disk,
+		Measured:  true,
+	}
+	cfg.Server, cfg.Other = p.servers(s.name, s.spec)
+	if s.hasSidecars {
+		cfg.Cluster.Sidecar = []string{p.Sidecar, "sidecar"}
+	}
+	if p.Logs == "" {
+		return cfg, nil
 	}
 
-	if p.Logs != "" {
-		// Create the directory now, so that an error does not waste a whole measurement.
-		s.logs = filepath.Join(p.Logs, s.spec.logDir)
-		if err := os.MkdirAll(s.logs, 0o755); err != nil {
-			return fmt.Errorf("create log directory: %w", err)
-		}
+	logs := filepath.Join(p.Logs, s.spec.logDir)
+	if err := os.MkdirAll(logs, 0o755); err != nil {
+		return cfg, fmt.Errorf("create log directory: %w", err)
 	}
-	s.dir, err = os.MkdirTemp(p.dir(), "raftdv-bench-")
-	if err != nil {
-		return fmt.Errorf("create data directory: %w", err)
-	}
+	logs, err := os.MkdirTemp(logs, s.name+"-")
+	cfg.Log = func(member string) string { return filepath.Join(logs, member+".log") }
+	return cfg, err
+}
 
-	cfg := p.command(s.name, s.spec.args)
-	cfg.Size = s.spec.members
-	cfg.Dir = s.dir
-	cfg.PeerTLS = p.PeerTLS
-	cfg.SplitHTTP = s.spec.splitHTTP
-	switch {
-	case s.spec.ethernetMTU:
-		cfg.Placement = s.env.place
-		cfg.Dial = s.env.dialLoopback
-	case s.spec.localClients:
-		cfg.Placement = s.env.placeWithoutSocket
-		cfg.Dial = s.env.dialLocally
-	case !p.TLS: // The other placements give clients a Unix socket, which has no TLS.
-		cfg.Placement = s.env.place
+// prepareNetwork brings the network into the state in which the members start.
+func (s *system) prepareNetwork(ctx context.Context, at *site.Site) (err error) {
+	if s.spec.mtu != 0 {
+		err = at.Namespaces.SetMTU(ctx, s.spec.mtu)
 	}
-	s.hasSidecars = cfg.Sidecar != nil
-
-	s.cluster, err = cluster.New(ctx, cfg)
-	if err != nil {
-		return fmt.Errorf("start the %s cluster: %w", s.name, err)
+	if err == nil && s.spec.countPackets {
+		err = at.Namespaces.NoSegments(ctx)
 	}
-	s.readyAt = time.Now()
-
-	for _, m := range s.cluster.Members() {
-		if err := s.addClient(m); err != nil {
-			return err
-		}
+	if err == nil && s.spec.impairment != nil {
+		s.impairment, err = s.spec.impairment.Inject(ctx, nemesis.NewScene(at))
 	}
-	return nil
+	return err
 }
 
 // prepare brings a new cluster into the state in which it is measured.
@@ -175,16 +167,6 @@ func (s *system) prepare(ctx context.Context) error {
 		return err
 	}
 
-	for i, m := range s.cluster.Members() {
-		err := s.env.limits.apply(i, m.Pid())
-		if err == nil && s.hasSidecars {
-			err = s.env.limits.apply(i, m.SidecarPid())
-		}
-		if err != nil {
-			return err
-		}
-	}
-
 	s.ledger.ValueSize = s.spec.valueSize
 	if s.spec.prepare != nil {
 		return s.spec.prepare(ctx, s)
@@ -192,58 +174,10 @@ func (s *system) prepare(ctx context.Context) error {
 	return nil
 }
 
-func (s *system) addClient(m *cluster.Member) error {
-	cli, err := m.Client()
-	if err != nil {
-		return err
-	}
-	s.clients[m] = cli
-	return nil
-}
+func (s *system) close() error { return s.site.Close() }
 
-// close stops the members and then tears down their environment. It may be called on a partially
-// initialized system.
-func (s *system) close() error {
-	for _, c := range s.clients {
-		c.Close()
-	}
-
-	// A process that is blocked on a frozen disk cannot exit.
-	err := s.env.thaw()
-	if s.cluster != nil {
-		err = errors.Join(err, s.keepLogs())
-		s.cluster.Close()
-	}
-
-	err = errors.Join(err, s.env.close())
-	if s.dir != "" {
-		err = errors.Join(err, os.RemoveAll(s.dir))
-	}
-	return err
-}
-
-// keepLogs copies the members' logs to the log directory, if there is one.
-func (s *system) keepLogs() error {
-	if s.logs == "" {
-		return nil
-	}
-	dir, err := os.MkdirTemp(s.logs, s.name+"-")
-	if err != nil {
-		return fmt.Errorf("create log directory: %w", err)
-	}
-
-	for _, m := range s.cluster.Members() {
-		text, err := os.ReadFile(m.LogPath())
-		if err != nil {
-			return fmt.Errorf("copy log of %s: %w", m.Name, err)
-		}
-		observed, _ := os.ReadFile(m.SidecarLogPath()) // the log is missing if the member has no sidecar
-		if err := os.WriteFile(filepath.Join(dir, m.Name+".log"), append(text, observed...), 0o644); err != nil {
-			return fmt.Errorf("copy log of %s: %w", m.Name, err)
-		}
-	}
-	return nil
-}
+// client returns a client that uses only the given member.
+func (s *system) client(m *cluster.Member) *clientv3.Client { return s.site.Hosts[s.index(m)].Client() }
 
 // others returns all members except the given one.
 func (s *system) others(but *cluster.Member) []*cluster.Member {
@@ -252,26 +186,23 @@ func (s *system) others(but *cluster.Member) []*cluster.Member {
 
 func (s *system) followers() []*cluster.Member { return s.others(s.leader) }
 
-// index returns the position of a member in the cluster and in its environment.
+// index returns the index of a member's host.
 func (s *system) index(m *cluster.Member) int {
-	return slices.Index(s.cluster.Members(), m)
+	return slices.IndexFunc(s.site.Hosts, func(h *site.Host) bool { return h.Member() == m })
 }
 
 // scene describes the system for a fault, which expects the leader to be the first host.
 func (s *system) scene() *nemesis.Scene {
-	var hosts []nemesis.Host
-	for _, m := range slices.Insert(s.followers(), 0, s.leader) {
-		hosts = append(hosts, nemesis.Host{Index: s.index(m), Member: m})
+	order := []int{s.index(s.leader)}
+	for _, m := range s.followers() {
+		order = append(order, s.index(m))
 	}
-
-	scene := s.env.scene(hosts)
-	scene.Cluster = s.cluster
-	return scene
+	return nemesis.NewScene(s.site, order...)
 }
 
 func (s *system) kvs(members []*cluster.Member) (kvs []clientv3.KV) {
 	for _, m := range members {
-		kvs = append(kvs, s.clients[m])
+		kvs = append(kvs, s.client(m))
 	}
 	return kvs
 }
@@ -318,7 +249,7 @@ func (s *system) verify(ctx context.Context) error {
 	defer cancel()
 
 	for _, m := range s.cluster.Members() {
-		if err := s.ledger.Verify(ctx, s.clients[m]); err != nil {
+		if err := s.ledger.Verify(ctx, s.client(m)); err != nil {
 			return fmt.Errorf("%s cluster: read back the acknowledged writes from %s: %w", s.name, m.Name, err)
 		}
 	}

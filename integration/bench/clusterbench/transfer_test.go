@@ -17,7 +17,7 @@ func (s *system) transferLeadership(ctx context.Context, _ *nemesis.Scene) (*nem
 	if st == nil {
 		return new(nemesis.Injection), errors.New("the follower did not report its status")
 	}
-	_, err := s.clients[s.leader].MoveLeader(ctx, st.Header.MemberId)
+	_, err := s.client(s.leader).MoveLeader(ctx, st.Header.MemberId)
 	return new(nemesis.Injection), err
 }
 

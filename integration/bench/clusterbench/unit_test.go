@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -16,12 +15,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/guard"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/internal/dev/bubble"
-	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 func TestReportedFailoverTimeIsCappedAtTimeLimit(t *testing.T) {
@@ -207,48 +204,6 @@ func TestConfigListsParameterCombinationsAndEstimatesDuration(t *testing.T) {
 	}
 }
 
-func TestNoCPULimitNeedsNoCgroup(t *testing.T) {
-	l, err := newLimits(0, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := l.apply(2, 1); err != nil {
-		t.Errorf("apply() = %v, want nil", err)
-	}
-	if err := l.close(); err != nil {
-		t.Errorf("close() = %v, want nil", err)
-	}
-	if len(l) != 0 {
-		t.Errorf("got %d cgroups, want none", len(l))
-	}
-}
-
-// This test creates a real cgroup in the kernel instead of using a temporary directory.
-func TestCPULimitMovesProcessIntoCgroup(t *testing.T) {
-	l, err := newLimits(20, 1)
-	if errors.Is(err, ErrUnavailable) {
-		testenv.SkipOrFail(t, err.Error(), testenv.CPULimits()...)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	g, err := guard.New("sh", "-c", "echo ready; exec cat")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(l.apply(0, g.Pid()), inGroup(g.Pid()), g.Close(), l.close()); err != nil {
-		t.Error(err)
-	}
-}
-
-func inGroup(pid int) error {
-	groups, err := os.ReadFile(filepath.Join("/proc", itoa(pid), "cgroup"))
-	if err == nil && !strings.Contains(string(groups), "/raftdv-") {
-		return errors.New("the process is not in the cgroup")
-	}
-	return err
-}
-
 func TestCPUHogsExitWhenStopped(t *testing.T) {
 	stop, err := startCPUHogs(2)
 	if err != nil {
@@ -258,7 +213,7 @@ func TestCPUHogsExitWhenStopped(t *testing.T) {
 }
 
 func TestKillFaultNeedsNoPrivileges(t *testing.T) {
-	if err := new(environment).open(t.Context(), clusterSpec{members: 3, needs: leaderFaults[Kill].Needs}, t.TempDir()); err != nil {
-		t.Errorf("open() = %v, want nil", err)
+	if needs := DefaultFailover().plan(Kill, 3, 1).cluster.needs; needs != 0 {
+		t.Errorf("the cluster needs the equipment %b, want none", needs)
 	}
 }

@@ -35,8 +35,13 @@ func startIndexed(t *testing.T, cfg cluster.Config) *indexedCluster {
 	var err error
 	binary(t, cluster.Tool) // The build must not count toward the timeout of a later wait.
 	cfg.Binary = binary(t, cluster.EtcdDV)
-	if mayRunStock := cfg.Placement != nil; mayRunStock {
-		cfg.BinaryArgs = map[string][]string{cfg.Binary: {indexOn}}
+	if place := cfg.Placement; place != nil {
+		// Some members may run stock etcd.
+		cfg.Placement = func(i int, dir string) (cluster.Placement, error) {
+			p, err := place(i, dir)
+			p.BinaryArgs = map[string][]string{cfg.Binary: {indexOn}}
+			return p, err
+		}
 	} else {
 		cfg.Args = append(cfg.Args, indexOn)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/netns"
+	rig "github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/internal/dev/testenv"
@@ -38,9 +39,8 @@ const (
 
 // A tlsSite is a cluster with peer TLS, whose certificates and name resolution a test can change.
 type tlsSite struct {
+	*rig.Site
 	t         *testing.T
-	network   *netns.Network
-	cluster   *cluster.Cluster
 	authority *testcert.Authority
 	certs     []transport.TLSInfo // by host
 	hostsFile string              // the members see it as /etc/hosts
@@ -64,35 +64,19 @@ func newTLSSite(t *testing.T, adjust func(s *tlsSite, i int, p *cluster.Placemen
 	}
 	s.publishNames()
 
-	dir, err := os.MkdirTemp(memoryDir, "oktostop")
-	check(t, err)
-	t.Cleanup(func() { check(t, os.RemoveAll(dir)) })
-
-	s.network, err = netns.New(t.Context(), commandHost+1)
-	check(t, err)
-	t.Cleanup(func() { check(t, s.network.Close()) })
-
-	place := func(i int, dir string) (cluster.Placement, error) {
-		p, err := s.network.Placement(i, dir)
-		p.Args = []string{
-			"--listen-client-urls=unix://" + p.Socket + "," + clientURL(i),
-			"--advertise-client-urls=" + clientURL(i),
-			"--peer-cert-file=" + s.certs[i].CertFile,
-			"--peer-key-file=" + s.certs[i].KeyFile,
-			"--peer-trusted-ca-file=" + s.certs[i].TrustedCAFile,
-		}
-		adjust(s, i, &p)
-		return p, err
-	}
-	s.cluster, err = cluster.New(t.Context(), cluster.Config{
-		Binary:    build(t, cluster.EtcdDV),
-		Dir:       dir,
-		Size:      tlsVoters,
-		PeerTLS:   true,
-		Placement: place,
+	s.Site = openSite(t, rig.Config{
+		Cluster:    cluster.Config{Size: tlsVoters, PeerTLS: true},
+		SpareHosts: commandHost + 1 - tlsVoters,
+		Adjust: func(i int, p *cluster.Placement) error {
+			serveOverTCP(i, p)
+			p.Args = append(p.Args,
+				"--peer-cert-file="+s.certs[i].CertFile,
+				"--peer-key-file="+s.certs[i].KeyFile,
+				"--peer-trusted-ca-file="+s.certs[i].TrustedCAFile)
+			adjust(s, i, p)
+			return nil
+		},
 	})
-	check(t, err)
-	t.Cleanup(s.cluster.Close)
 
 	s.awaitExit(0)
 	return s
@@ -149,7 +133,7 @@ func (s *tlsSite) openFirewalls() { s.runOnVoters("nft delete table ip closed") 
 
 func (s *tlsSite) runOnVoters(command string) {
 	for i := range tlsVoters {
-		check(s.t, s.network.Run(s.t.Context(), i, command))
+		check(s.t, s.Namespaces.Run(s.t.Context(), i, command))
 	}
 }
 
@@ -159,7 +143,7 @@ func (s *tlsSite) status(flags ...string) (exit int, output string) {
 	defer cancel()
 
 	// The tests never remove the second member.
-	args := []string{"--net=" + s.network.Path(commandHost), "--", build(s.t, cluster.Tool), "status"}
+	args := []string{"--net=" + s.Namespaces.Path(commandHost), "--", build(s.t, cluster.Tool), "status"}
 	args = append(args, "--endpoints="+clientURL(1))
 	cmd := exec.CommandContext(ctx, "nsenter", append(args, flags...)...)
 	out, _ := cmd.CombinedOutput() // The exit status tells of any error.
@@ -222,7 +206,7 @@ func TestMemberThatCouldNotReturnIsNotOKToStop(t *testing.T) {
 			s.awaitExit(0, "--ok-to-stop=m2")
 
 			tc.inject(s)
-			for _, m := range s.cluster.Members() {
+			for _, m := range s.Members() {
 				s.awaitOutput(exitDegraded, m.Name+" cannot open new connections to .*"+tc.cause)
 				refusal := "not ok to stop " + m.Name + ": it may not return.*" + tc.cause + ".*" + tc.advice
 				s.awaitOutput(exitRefused, refusal, "--ok-to-stop="+m.Name)
@@ -239,7 +223,7 @@ func TestMemberThatCouldNotReturnIsNotOKToStop(t *testing.T) {
 			s.awaitExit(0, "--ok-to-stop=m2")
 
 			// The yes must be right too.
-			second := s.cluster.Members()[1]
+			second := s.Members()[1]
 			second.Stop()
 			check(t, second.Restart(t.Context()))
 		})
@@ -254,19 +238,18 @@ func TestMaintenanceLeavesNoWarningAboutNewConnections(t *testing.T) {
 		}
 	})
 
-	for _, m := range s.cluster.Members() {
+	for _, m := range s.Members() {
 		s.awaitExit(0, "--ok-to-stop="+m.Name)
 		m.Stop()
 		check(t, m.Restart(t.Context()))
 	}
 
 	// The replaced member is dead for long enough to fail any number of checks.
-	replaced := s.cluster.Members()[0]
+	replaced := s.Members()[0]
 	replaced.Kill()
 	s.checkQuiet(regexp.MustCompile("may not return"))
-	check(t, s.cluster.Remove(t.Context(), replaced))
-	_, err := s.cluster.Add(t.Context())
-	check(t, err)
+	check(t, s.Remove(t.Context(), s.Hosts[0]))
+	check(t, s.Add(t.Context(), s.Hosts[tlsVoters]))
 
 	s.renewCertificates()
 	s.awaitExit(0)
@@ -279,7 +262,7 @@ func TestMaintenanceLeavesNoWarningAboutNewConnections(t *testing.T) {
 func (s *tlsSite) checkQuiet(unwanted *regexp.Regexp) {
 	s.t.Helper()
 	logged := make(map[*cluster.Member]int)
-	for _, m := range s.cluster.Members() {
+	for _, m := range s.Members() {
 		logged[m] = len(s.log(m))
 	}
 

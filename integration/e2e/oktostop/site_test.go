@@ -5,7 +5,6 @@ package oktostop
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -19,8 +18,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
+	rig "github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -49,13 +48,10 @@ const (
 // A site is the running cluster of one state. Its network has an additional host for the command, from which
 // no link is cut. The test's own clients use Unix sockets.
 type site struct {
-	t       *testing.T
-	state   state
-	network *netns.Network
-	cluster *cluster.Cluster
-	disks   []fault.SyncGate
-	clients []*clientv3.Client
-	names   map[uint64]string // by member ID
+	*rig.Site
+	t     *testing.T
+	state state
+	names map[uint64]string // by member ID
 }
 
 func check(t *testing.T, err error) {
@@ -78,76 +74,52 @@ func clientURL(i int) string {
 
 // newSite starts the members of a state, without any faults.
 func newSite(t *testing.T, st state) *site {
-	s := &site{
-		t:     t,
-		state: st,
-		disks: make([]fault.SyncGate, len(st.members)),
-		names: map[uint64]string{0: "nobody"},
-	}
-
-	dir, err := os.MkdirTemp(memoryDir, "oktostop")
-	check(t, err)
-	t.Cleanup(func() { check(t, os.RemoveAll(dir)) })
-
-	s.network, err = netns.New(t.Context(), len(st.members)+1)
-	check(t, err)
-	t.Cleanup(func() { check(t, s.network.Close()) })
-
-	s.cluster, err = cluster.New(t.Context(), cluster.Config{
-		Binary:    build(t, cluster.EtcdDV),
-		Dir:       dir,
-		Size:      st.voters,
-		Placement: s.place,
+	s := &site{t: t, state: st, names: map[uint64]string{0: "nobody"}}
+	s.Site = openSite(t, rig.Config{
+		Cluster:    cluster.Config{Size: st.voters},
+		Needs:      rig.SyncGates,
+		SpareHosts: len(st.members) - st.voters + 1,
+		Adjust: func(i int, p *cluster.Placement) error {
+			if st.members[i].stock {
+				p.Binary = build(t, cluster.Etcd)
+			}
+			serveOverTCP(i, p)
+			return nil
+		},
 	})
-	check(t, err)
-	t.Cleanup(s.cluster.Close)
-	t.Cleanup(s.saveLogs)
 
 	if len(st.members) > st.voters {
-		_, err := s.cluster.AddLearner(t.Context())
-		check(t, err)
+		check(t, s.AddLearner(t.Context(), s.Hosts[st.voters]))
 	}
-	for _, m := range s.cluster.Members() {
-		s.connect(m)
+	for i, m := range s.Members() {
+		s.names[s.Hosts[i].ID()] = m.Name
 	}
 
 	s.retry("the first leader has taken over", func(ctx context.Context) error {
-		return s.cluster.MoveLeader(ctx, s.cluster.Members()[firstLeader])
+		return s.MoveLeader(ctx, s.Members()[firstLeader])
 	})
 	return s
 }
 
-func (s *site) place(i int, dir string) (cluster.Placement, error) {
-	p, err := s.network.Placement(i, dir)
-	if err != nil {
-		return p, err
-	}
+// openSite opens a site of etcd-dv with links, until the test ends.
+func openSite(t *testing.T, cfg rig.Config) *rig.Site {
+	artifacts := t.ArtifactDir()
+	cfg.Log = func(member string) string { return filepath.Join(artifacts, member+".log") }
+	cfg.Server.Path = build(t, cluster.EtcdDV)
+	cfg.TempDir = memoryDir
+	cfg.Needs |= rig.Links
 
-	p.Prepare = s.disks[i].Intercept
-	p.Args = []string{
-		"--listen-client-urls=unix://" + p.Socket + "," + clientURL(i),
-		"--advertise-client-urls=" + clientURL(i),
-	}
-	if s.state.members[i].stock {
-		p.Binary = build(s.t, cluster.Etcd)
-	}
-	return p, nil
+	s, err := rig.Open(t.Context(), cfg)
+	check(t, err)
+	t.Cleanup(func() { check(t, s.Close()) })
+	return s
 }
 
-// connect opens a client of m, and waits until m serves it.
-func (s *site) connect(m *cluster.Member) {
-	client, err := m.Client()
-	check(s.t, err)
-	s.t.Cleanup(func() { client.Close() })
-	s.clients = append(s.clients, client)
-
-	s.retry(m.Name+" serves clients", func(ctx context.Context) error {
-		resp, err := client.Get(ctx, largeKey, clientv3.WithSerializable())
-		if err == nil {
-			s.names[resp.Header.MemberId] = m.Name
-		}
-		return err
-	})
+// serveOverTCP lets the command reach the member on host i.
+func serveOverTCP(i int, p *cluster.Placement) {
+	p.Args = append(p.Args,
+		"--listen-client-urls=unix://"+p.Socket+","+clientURL(i),
+		"--advertise-client-urls="+clientURL(i))
 }
 
 // retry repeats a request until it succeeds.
@@ -160,42 +132,29 @@ func (s *site) retry(what string, request func(context.Context) error) {
 	})
 }
 
-// saveLogs copies the members' logs to the artifacts of a failed test.
-func (s *site) saveLogs() {
-	if !s.t.Failed() {
-		return
-	}
-
-	for _, m := range s.cluster.Members() {
-		log, err := os.ReadFile(m.LogPath())
-		check(s.t, err)
-		check(s.t, os.WriteFile(filepath.Join(s.t.ArtifactDir(), m.Name+".log"), log, 0o644))
-	}
-}
-
 func (s *site) injectFaults() {
 	// Members can be left behind only while the leader still works.
 	s.injectLag()
 
-	for i, m := range s.cluster.Members() {
+	for i, m := range s.Members() {
 		switch s.state.members[i].condition {
 		case dead, crashLoop:
 			m.Kill()
 		case paused:
 			check(s.t, m.Pause())
 		case hungDisk:
-			s.disks[i].Stall()
+			s.Hosts[i].Syncs.Stall()
 		case slowDisk:
-			s.disks[i].SlowDown(slowSync)
+			s.Hosts[i].Syncs.SlowDown(slowSync)
 		case hungDatabase:
-			s.disks[i].StallDatabase()
+			s.Hosts[i].Syncs.StallDatabase()
 		}
 	}
 
 	if s.state.linkFault == lossy {
 		s.injectLoss()
 	} else {
-		check(s.t, s.network.Only(s.state.cuts))
+		check(s.t, s.Bridge.Only(s.state.cuts))
 	}
 }
 
@@ -210,7 +169,7 @@ func (s *site) injectLag() {
 	needed := false
 	for i, m := range s.state.members {
 		if m.condition == lagging {
-			check(s.t, s.network.Run(s.t.Context(), i, fmt.Sprintf(filter, clientPort, maxPacket)))
+			check(s.t, s.Namespaces.Run(s.t.Context(), i, fmt.Sprintf(filter, clientPort, maxPacket)))
 			needed = true
 		}
 	}
@@ -226,7 +185,7 @@ func (s *site) injectLag() {
 
 // checkFaults ends the test if a member has exited by itself, or if a lagging member has caught up.
 func (s *site) checkFaults() {
-	for i, m := range s.cluster.Members() {
+	for i, m := range s.Members() {
 		condition := s.state.members[i].condition
 		if condition != dead && condition != crashLoop && m.Pid() == 0 {
 			s.t.Fatalf("%s has exited:\n%s", m.Name, m.LogTail())
@@ -236,7 +195,7 @@ func (s *site) checkFaults() {
 		}
 
 		s.retry(m.Name+" serves a local read", func(ctx context.Context) error {
-			resp, err := s.clients[i].Get(ctx, largeKey, clientv3.WithSerializable())
+			resp, err := s.Hosts[i].Client().Get(ctx, largeKey, clientv3.WithSerializable())
 			if err == nil && resp.Count > 0 {
 				s.t.Fatalf("%s should lag, but has received the large entry", m.Name)
 			}
@@ -266,7 +225,7 @@ func (s *site) settle(quiet time.Duration) (leaders string) {
 // leaders describes the leader and the term that each healthy, running member reports.
 func (s *site) leaders() string {
 	var views []string
-	for i, m := range s.cluster.Members() {
+	for i, m := range s.Members() {
 		if s.state.members[i].condition != healthy || m.Pid() == 0 {
 			continue
 		}
@@ -284,10 +243,7 @@ func (s *site) leaders() string {
 func (s *site) status(member int) (*etcdserverpb.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), requestTimeout)
 	defer cancel()
-
-	// The client's own Status method would open a connection for every call.
-	maintenance := etcdserverpb.NewMaintenanceClient(s.clients[member].ActiveConnection())
-	return maintenance.Status(ctx, &etcdserverpb.StatusRequest{})
+	return s.Hosts[member].Status(ctx)
 }
 
 // leaderless returns the members that report no leader, and whose link with the others' leader is cut. If that
@@ -311,7 +267,7 @@ func (s *site) leaderless() (members []int) {
 		}
 	}
 
-	leader := slices.IndexFunc(s.cluster.Members(), func(m *cluster.Member) bool { return m.Name == leaderName })
+	leader := slices.IndexFunc(s.Members(), func(m *cluster.Member) bool { return m.Name == leaderName })
 	return slices.DeleteFunc(members, func(i int) bool { return !s.state.isCut(i, leader) && !s.state.isCut(leader, i) })
 }
 
@@ -324,7 +280,7 @@ func (s *site) ask(flags ...string) (yes bool, output string) {
 
 	ctx, cancel := context.WithTimeout(s.t.Context(), askLimit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "nsenter", "--net="+s.network.Path(len(s.state.members)), "--",
+	cmd := exec.CommandContext(ctx, "nsenter", "--net="+s.Namespaces.Path(len(s.state.members)), "--",
 		build(s.t, cluster.Tool), "status",
 		"--endpoints="+strings.Join(endpoints, ","),
 		"--ok-to-stop", name(s.state.target))
@@ -340,7 +296,7 @@ func (s *site) ask(flags ...string) (yes bool, output string) {
 }
 
 func (s *site) stopTarget() {
-	target := s.cluster.Members()[s.state.target]
+	target := s.Members()[s.state.target]
 	if s.state.graceful {
 		target.Stop()
 	} else {
@@ -400,6 +356,6 @@ func (s *site) put(ctx context.Context, i int, key, value string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	_, err := s.clients[i].Put(ctx, key, value)
+	_, err := s.Hosts[i].Client().Put(ctx, key, value)
 	return err
 }

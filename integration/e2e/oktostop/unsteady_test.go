@@ -31,7 +31,7 @@ func (s *site) injectLoss() {
 		add rule ip loss input ip saddr %s numgen random mod 100 < %d drop'`
 
 	for _, link := range s.state.cuts {
-		check(s.t, s.network.Run(s.t.Context(), link.To, fmt.Sprintf(filter, netns.Host(link.From), lossPercent)))
+		check(s.t, s.Namespaces.Run(s.t.Context(), link.To, fmt.Sprintf(filter, netns.Host(link.From), lossPercent)))
 	}
 }
 
@@ -65,7 +65,7 @@ func (s *site) startRecurringFaults() (freeze func()) {
 }
 
 func (s *site) setPhase(bad bool) {
-	for i, m := range s.cluster.Members() {
+	for i, m := range s.Members() {
 		if s.state.members[i].condition != crashLoop {
 			continue
 		}
@@ -82,7 +82,7 @@ func (s *site) setPhase(bad bool) {
 		if bad {
 			cuts = s.state.cuts
 		}
-		if err := s.network.Only(cuts); err != nil {
+		if err := s.Bridge.Only(cuts); err != nil {
 			s.t.Error(err)
 		}
 	}

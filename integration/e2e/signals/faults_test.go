@@ -188,27 +188,27 @@ var scenarios = []scenario{
 		name:  slowLinks,
 		setup: setup{shapedLinks: true},
 		inject: func(s *site) {
-			s.network.(*netns.Emulated).Set(netns.Shape{Delay: linkDelay}, netns.Around(m3, voters)...)
+			s.Emulated.Set(netns.Shape{Delay: linkDelay}, netns.Around(m3, voters)...)
 		},
 		lasting: []pattern{slowRoundTrips},
 	},
 	{
 		name:    slowFollower,
 		setup:   setup{gatedDisks: true},
-		inject:  func(s *site) { s.disks[m3].SlowDown(slowSync) },
+		inject:  func(s *site) { s.Hosts[m3].Syncs.SlowDown(slowSync) },
 		lasting: []pattern{slowSyncs, "warning slow fdatasync"},
 	},
 	{
 		name:    slowLeader,
 		setup:   setup{gatedDisks: true},
-		inject:  func(s *site) { s.disks[m1].SlowDown(slowLeaderSync) },
+		inject:  func(s *site) { s.Hosts[m1].Syncs.SlowDown(slowLeaderSync) },
 		caused:  []pattern{lateHeartbeats},
 		lasting: []pattern{slowSyncs},
 	},
 	{
 		name:    stalledApply,
 		setup:   setup{gatedDisks: true},
-		inject:  func(s *site) { s.disks[m3].StallDatabase() },
+		inject:  func(s *site) { s.Hosts[m3].Syncs.StallDatabase() },
 		lasting: []pattern{"health /health fails at m3", "health /readyz fails at m3"},
 	},
 	{
@@ -246,7 +246,7 @@ var scenarios = []scenario{
 		name: removedMember,
 		prepare: func(s *site) {
 			s.members[m3].Kill()
-			check(s.t, s.cluster.Leave(s.t.Context(), s.members[m3]))
+			check(s.t, s.Leave(s.t.Context(), s.members[m3]))
 		},
 		inject: func(s *site) { check(s.t, s.members[m3].Start()) },
 		caused: []pattern{removedWarning},
@@ -254,7 +254,7 @@ var scenarios = []scenario{
 }
 
 func cut(links []netns.Link) func(*site) {
-	return func(s *site) { check(s.t, s.network.Cut(s.t.Context(), links)) }
+	return func(s *site) { check(s.t, s.Cut(s.t.Context(), links)) }
 }
 
 func exceedQuota(s *site) {
@@ -280,7 +280,7 @@ func refuseNewConnections(s *site) {
 		add rule ip firewall input tcp flags == syn drop'`
 
 	for i := range voters {
-		check(s.t, s.network.Run(s.t.Context(), i, filter))
+		check(s.t, s.Namespaces.Run(s.t.Context(), i, filter))
 	}
 }
 
@@ -293,7 +293,7 @@ func replaceByForeigner(s *site) {
 		Size:   1,
 		Args:   []string{"--listen-peer-urls=" + s.members[m3].PeerURL},
 		Placement: func(_ int, dir string) (cluster.Placement, error) {
-			return s.network.Placement(m3, dir)
+			return s.Namespaces.Placement(m3, dir)
 		},
 	})
 	check(s.t, err)

@@ -14,13 +14,12 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
+	rig "github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 )
@@ -57,14 +56,6 @@ type setup struct {
 	gatedDisks  bool
 }
 
-// A network is a netns.Network, or a netns.Emulated if the setup has shaped links.
-type network interface {
-	Placement(member int, dir string) (cluster.Placement, error)
-	Cut(context.Context, []netns.Link) error
-	Run(ctx context.Context, member int, command string) error
-	Close() error
-}
-
 // A site is a running cluster in network namespaces. Its clients use Unix sockets, which no fault affects.
 type site struct {
 	t      *testing.T
@@ -72,12 +63,10 @@ type site struct {
 	setup  setup
 	dir    string
 
-	network   network
-	disks     [hosts]fault.SyncGate
+	*rig.Site
 	authority *testcert.Authority
 	certs     []transport.TLSInfo
 
-	cluster *cluster.Cluster
 	members []*cluster.Member
 	clients []*clientv3.Client
 	ids     []uint64
@@ -96,62 +85,54 @@ func name(member int) string {
 
 // newSite starts a healthy cluster.
 func newSite(t *testing.T, binary string, setup setup) *site {
-	dir, err := os.MkdirTemp(memoryDir, "signals")
+	dir, err := os.MkdirTemp(memoryDir, filepath.Base(binary))
 	check(t, err)
 	t.Cleanup(func() { check(t, os.RemoveAll(dir)) })
 
 	s := &site{t: t, binary: binary, setup: setup, dir: dir, authority: testcert.NewAuthority("peers")}
-	if setup.shapedLinks {
-		s.network, err = netns.NewEmulated(t.Context(), hosts)
-	} else {
-		s.network, err = netns.New(t.Context(), hosts)
-	}
-	check(t, err)
-	t.Cleanup(func() { check(t, s.network.Close()) })
 	s.publishNames(voters)
 
-	s.cluster, err = cluster.New(t.Context(), cluster.Config{
-		Binary:    binary,
-		Dir:       dir,
-		Size:      voters,
-		PeerTLS:   setup.peerTLS,
-		Args:      setup.args,
-		Placement: s.place,
-	})
+	artifacts := t.ArtifactDir()
+	cfg := rig.Config{
+		Cluster:    cluster.Config{Dir: dir, Size: voters, PeerTLS: setup.peerTLS, Args: setup.args},
+		Server:     rig.Server{Path: binary},
+		Needs:      rig.Links,
+		SpareHosts: hosts - voters,
+		Log:        func(member string) string { return filepath.Join(artifacts, filepath.Base(dir)+"-"+member+".log") },
+		Adjust:     s.adjust,
+	}
+	if setup.shapedLinks {
+		cfg.Needs |= rig.EmulatedLinks
+	}
+	if setup.gatedDisks {
+		cfg.Needs |= rig.SyncGates
+	}
+	s.Site, err = rig.Open(t.Context(), cfg)
 	check(t, err)
-	t.Cleanup(s.cluster.Close)
-	artifacts := t.ArtifactDir() // If a cleanup created it, it would be gone before the next site's cleanup.
-	t.Cleanup(func() { s.saveLogs(artifacts) })
+	t.Cleanup(func() { check(t, s.Close()) })
 
 	if setup.learner {
-		_, err := s.cluster.AddLearner(t.Context())
-		check(t, err)
+		check(t, s.AddLearner(t.Context(), s.Hosts[m4]))
 	}
-	for _, m := range s.cluster.Members() {
-		s.connect(m)
+	for i, m := range s.Members() {
+		s.members = append(s.members, m)
+		s.clients = append(s.clients, s.Hosts[i].Client())
+		s.ids = append(s.ids, s.Hosts[i].ID())
 	}
 
 	s.moveLeader()
 	return s
 }
 
-func (s *site) place(i int, dir string) (cluster.Placement, error) {
-	p, err := s.network.Placement(i, dir)
-	if err != nil {
-		return p, err
-	}
-
+func (s *site) adjust(i int, p *cluster.Placement) error {
 	if s.setup.stockM3 && i == m3 {
 		p.Binary = build(s.t, cluster.Etcd)
-	}
-	if s.setup.gatedDisks {
-		p.Prepare = s.disks[i].Intercept
 	}
 
 	if s.setup.peerTLS {
 		cert, err := s.authority.WriteFiles(filepath.Join(s.dir, "certs", name(i)), netns.Host(i))
 		if err != nil {
-			return p, err
+			return err
 		}
 		s.certs = append(s.certs, cert)
 		p.Args = append(p.Args,
@@ -173,7 +154,7 @@ func (s *site) place(i int, dir string) (cluster.Placement, error) {
 			"--initial-advertise-peer-urls="+namedPeerURL(i),
 			"--initial-cluster="+strings.Join(all, ","))
 	}
-	return p, nil
+	return nil
 }
 
 func namedPeerURL(member int) string {
@@ -193,28 +174,10 @@ func (s *site) publishNames(n int) {
 	check(s.t, os.WriteFile(s.hostsFile(), []byte(text), 0o644))
 }
 
-// connect opens a client of m, and waits until m serves it.
-func (s *site) connect(m *cluster.Member) {
-	client, err := m.Client()
-	check(s.t, err)
-	s.t.Cleanup(func() { client.Close() })
-
-	var resp *clientv3.GetResponse
-	s.retry(m.Name+" serves clients", func(ctx context.Context) (err error) {
-		resp, err = client.Get(ctx, "key", clientv3.WithSerializable())
-		return err
-	})
-
-	s.members = append(s.members, m)
-	s.clients = append(s.clients, client)
-	s.ids = append(s.ids, resp.Header.MemberId)
-}
-
 // moveLeader makes m1 the leader. It uses the open connections, because new ones are slow on a busy machine.
 func (s *site) moveLeader() {
 	s.retry("m1 leads", func(ctx context.Context) error {
-		maintenance := etcdserverpb.NewMaintenanceClient(s.clients[m1].ActiveConnection())
-		status, err := maintenance.Status(ctx, &etcdserverpb.StatusRequest{})
+		status, err := s.Hosts[m1].Status(ctx)
 		if err != nil {
 			return err
 		}
@@ -247,18 +210,4 @@ func (s *site) retry(what string, request func(context.Context) error) {
 		defer cancel()
 		return request(ctx)
 	})
-}
-
-// saveLogs copies the members' logs to dir if the test has failed.
-func (s *site) saveLogs(dir string) {
-	if !s.t.Failed() {
-		return
-	}
-
-	for _, m := range s.members {
-		log, err := os.ReadFile(m.LogPath())
-		check(s.t, err)
-		file := filepath.Base(s.binary) + "-" + m.Name + ".log"
-		check(s.t, os.WriteFile(filepath.Join(dir, file), log, 0o644))
-	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 // A condition holds from before the event until the end of the measurement.
@@ -115,7 +116,7 @@ func (c Cell) String() string {
 func (c Cell) condition() condition { return conditions[slices.Index(Conditions(), c.Condition)] }
 func (c Cell) event() event         { return events[slices.Index(Events(), c.Event)] }
 
-func (c Cell) needs() nemesis.Equipment {
+func (c Cell) needs() site.Equipment {
 	needs := nemesis.Named(c.event().fault).Needs
 	for _, name := range c.condition().faults {
 		needs |= nemesis.Named(name).Needs

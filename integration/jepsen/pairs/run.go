@@ -60,7 +60,7 @@ func RunInNamespace(ctx context.Context, dir string, loadGenerator []string, out
 		return err
 	}
 	r := &run{
-		lab:     lab{dir: dir, scene: nemesis.Scene{LoadGenerator: loadGenerator}},
+		lab:     lab{dir: dir, loadGenerator: loadGenerator},
 		log:     log.New(out, "", log.Lmicroseconds|log.LUTC),
 		crashes: workload.Result{Checker: "crashes"},
 	}
@@ -191,7 +191,7 @@ func (r *run) startApplications(ctx context.Context) error {
 	start := func(h nemesis.Host, kind string, sessions int, endpoints ...string) {
 		if r.spec.Roaming && len(endpoints) == 1 {
 			kind += ", then all endpoints"
-			endpoints = scene.Cluster.Endpoints()
+			endpoints = r.lab.Endpoints()
 		}
 
 		a, err := newApplication(h.Member.Name+", "+kind, h.Member)
@@ -211,7 +211,7 @@ func (r *run) startApplications(ctx context.Context) error {
 			continue
 		}
 		start(h, "one endpoint", sessionsPerClient, h.Member.ClientURL)
-		start(h, "all endpoints", sessionsPerClient, scene.Cluster.Endpoints()...)
+		start(h, "all endpoints", sessionsPerClient, r.lab.Endpoints()...)
 	}
 	if sessions := r.spec.condition().leaderSessions; sessions > 0 {
 		leader := scene.Hosts[0]
@@ -237,6 +237,11 @@ func (r *run) startCondition(ctx context.Context) error {
 }
 
 func (r *run) endCondition(ctx context.Context) {
+	// A stock voter stays one, because its restart would be another event.
+	if r.spec.Condition == stockVoter {
+		return
+	}
+
 	for _, injection := range slices.Backward(r.standing) {
 		r.heal(ctx, "the condition", injection)
 		if r.spec.Condition == overload {
@@ -256,7 +261,7 @@ func (r *run) injectEvent(ctx context.Context, scene *nemesis.Scene) error {
 	for _, a := range r.applications {
 		isHome := func(h nemesis.Host) bool { return h.Member == a.home }
 		if event.stops && slices.ContainsFunc(fault.Victims(scene), isHome) {
-			a.client.SetEndpoints(scene.Cluster.Endpoints()...)
+			a.client.SetEndpoints(r.lab.Endpoints()...)
 		}
 	}
 
@@ -289,11 +294,10 @@ func (r *run) heal(ctx context.Context, what string, injection *nemesis.Injectio
 
 // checkCrashes reports every member that has exited although no fault has stopped or removed it.
 func (r *run) checkCrashes() {
-	for _, h := range r.lab.hosts {
-		m := h.Member
+	for _, h := range r.lab.remaining() {
+		m := h.Member()
 		stops := func(in *nemesis.Injection) bool { return slices.Contains(in.Down, m) }
-		expected := r.lab.isRemoved(m) || slices.ContainsFunc(r.standing, stops)
-		if m.Pid() == 0 && !expected {
+		if m.Pid() == 0 && !slices.ContainsFunc(r.standing, stops) {
 			r.crashes.AddAnomaly("crash", nil, "%s exited unexpectedly: see %[1]s.log", m.Name)
 		}
 	}
@@ -301,15 +305,19 @@ func (r *run) checkCrashes() {
 
 // inspectMembers compares the members' data, and records their term and metrics for diagnosis.
 func (r *run) inspectMembers(ctx context.Context, firstTerm uint64) {
-	r.result.Checkers = append(r.result.Checkers, jepsen.CompareReplicas(ctx, r.lab.remaining()))
+	var clients []workload.Client
+	for _, h := range r.lab.remaining() {
+		clients = append(clients, jepsen.ClientOf(h))
+	}
+	r.result.Checkers = append(r.result.Checkers, jepsen.CompareReplicas(ctx, clients))
 
 	if leader, term, err := r.lab.leader(ctx); err == nil {
-		r.log.Printf("%s leads in term %d", r.lab.hosts[leader].Member.Name, term)
+		r.log.Printf("%s leads in term %d", leader.Member().Name, term)
 		r.result.Terms = int(term - firstTerm)
 	}
-	for _, h := range r.lab.hosts {
-		if err := r.lab.saveMetrics(ctx, h.Member); err != nil {
-			r.log.Printf("the metrics of %s were not saved: %v", h.Member.Name, err)
+	for _, m := range r.lab.Members() {
+		if err := r.lab.saveMetrics(ctx, m); err != nil {
+			r.log.Printf("the metrics of %s were not saved: %v", m.Name, err)
 		}
 	}
 }
@@ -343,5 +351,8 @@ func (r *run) close() error {
 	for _, a := range r.applications {
 		a.client.Close()
 	}
-	return r.lab.close()
+	if r.lab.Site == nil {
+		return nil
+	}
+	return r.lab.Close()
 }

@@ -40,8 +40,6 @@ type Config struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Args are appended to the arguments of every member.
 	Args []string
-	// BinaryArgs holds further arguments by the path of a binary. A member gets them while it runs that binary.
-	BinaryArgs map[string][]string
 	// Env is added to the environment of every member. ETCD_* variables of
 	// this process are not passed on, and the first call of New says so on standard error.
 	Env map[string]string
@@ -72,7 +70,9 @@ type Placement struct {
 	Socket string
 	// Binary, if set, overrides Config.Binary.
 	Binary string
-	// Args are appended to the member's arguments, after Config.Args.
+	// BinaryArgs holds arguments by the path of a binary. The member gets them while it runs that binary.
+	BinaryArgs map[string][]string
+	// Args are appended to the member's arguments, after Config.Args and BinaryArgs.
 	Args []string
 	// Prepare is called before each start, on an OS thread that is used only to start this process.
 	// The process inherits any changes that Prepare makes to the thread.

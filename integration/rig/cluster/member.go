@@ -155,7 +155,7 @@ func (m *Member) args() []string {
 	if c.cfg.TLS {
 		args = append(args, m.tls.clientArgs()...)
 	}
-	return slices.Concat(args, c.extraArgs(), c.cfg.BinaryArgs[m.binary], m.place.Args)
+	return slices.Concat(args, c.extraArgs(), m.place.BinaryArgs[m.binary], m.place.Args)
 }
 
 // WaitReady waits until the member serves a linearizable read, which requires a leader. It fails if

@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -35,38 +36,38 @@ var catalog = []Fault{
 	onMembers("pause majority", pause, majority).orCommand(timeline.Pause),
 	onMembers("short-pause leader", pause, leader), // An operator's commands could not keep it short.
 	onMembers("terminate leader", terminate, leader).orCommand(timeline.Terminate),
-	onMembers("restart peer-down", restartWithPeerDown, follower).needing(Links),
+	onMembers("restart peer-down", restartWithPeerDown, follower).needing(site.Links),
 	onMembers("swap leader", swap, leader),
 	onMembers("swap follower", swap, follower),
-	onMembers("cpu-limit leader", limitCPU, leader).needing(CPUGroups),
+	onMembers("cpu-limit leader", limitCPU, leader).needing(site.CPUGroups),
 
 	// Membership.
-	onMembers("member leader", replace, leader).needing(Replacements),
-	onMembers("member follower", replace, follower).needing(Replacements),
-	onMembers("member two-changes", changeTwice, dispensable).needing(MemberIDs),
+	onMembers("member leader", replace, leader),
+	onMembers("member follower", replace, follower),
+	onMembers("member two-changes", changeTwice, dispensable),
 
 	// Storage.
-	onMembers("disk stall-leader", stallSyncs, leader).needing(SyncGates),
-	onMembers("disk stall-follower", stallSyncs, follower).needing(SyncGates),
-	onMembers("freeze all", stallSyncs, everyone).needing(SyncGates),
-	onMembers("fsfreeze leader", freezeFileSystem, leader).needing(FreezableDisks),
-	onMembers("disk full-leader", fillDisk, leader).needing(SyncGates | MemoryDisks),
-	onMembers("disk full-follower", fillDisk, follower).needing(SyncGates | MemoryDisks),
-	onMembers("slow-disk leader", slowSyncs(slowSync), leader).needing(SyncGates),
-	onMembers("slow-disk follower", slowSyncs(slowSync), follower).needing(SyncGates),
-	onMembers("slow-disk all", slowSyncs(slowSync), everyone).needing(SyncGates),
-	onMembers("stall-apply leader", stallApply, leader).needing(SyncGates),
-	onMembers("defragment follower", defragment, follower).needing(SyncGates),
-	onMembers("restore snapshot", restore(fault.SaveSnapshot), follower).needing(Replacements),
-	onMembers("restore directory", restore(copyDataDir), follower).needing(Replacements),
+	onMembers("disk stall-leader", stallSyncs, leader).needing(site.SyncGates),
+	onMembers("disk stall-follower", stallSyncs, follower).needing(site.SyncGates),
+	onMembers("freeze all", stallSyncs, everyone).needing(site.SyncGates),
+	onMembers("fsfreeze leader", freezeFileSystem, leader).needing(site.FreezableDisks),
+	onMembers("disk full-leader", fillDisk, leader).needing(site.SyncGates | site.MemoryDisks),
+	onMembers("disk full-follower", fillDisk, follower).needing(site.SyncGates | site.MemoryDisks),
+	onMembers("slow-disk leader", slowSyncs(slowSync), leader).needing(site.SyncGates),
+	onMembers("slow-disk follower", slowSyncs(slowSync), follower).needing(site.SyncGates),
+	onMembers("slow-disk all", slowSyncs(slowSync), everyone).needing(site.SyncGates),
+	onMembers("stall-apply leader", stallApply, leader).needing(site.SyncGates),
+	onMembers("defragment follower", defragment, follower).needing(site.SyncGates),
+	onMembers("restore snapshot", restore(fault.SaveSnapshot), follower),
+	onMembers("restore directory", restore(copyDataDir), follower),
 
 	// Load.
-	onMembers("watchers leader", generate(watcherLoad), leader).needing(LoadGenerator),
-	onMembers("passwords leader", generate(passwordLoad), leader).needing(LoadGenerator),
-	onMembers("overload all", generate(putLoad), everyone).needing(LoadGenerator),
+	onMembers("watchers leader", generate(watcherLoad), leader),
+	onMembers("passwords leader", generate(passwordLoad), leader),
+	onMembers("overload all", generate(putLoad), everyone),
 
 	// Connectivity.
-	onMembers("no-new-connections all", refuseConnections, everyone).needing(Namespaces),
+	onMembers("no-new-connections all", refuseConnections, everyone).needing(site.Links),
 	cut("partition leader", steady(aroundLeader)),
 	cut("partition followers", steady(aroundFollowerMinority)),
 	cut("partition leader-minority", steady(aroundLeaderMinority)).from(5),
@@ -108,9 +109,9 @@ var catalog = []Fault{
 	impair("stall-1s all", allLinks, netns.Shape{StallEvery: 5 * time.Second, StallFor: time.Second}),
 	impair("stall-1s link", leaderAndFollower, netns.Shape{StallEvery: 5 * time.Second, StallFor: time.Second}),
 	impair("mtu-1200 router", allLinks, netns.Shape{MTU: 1200}),
-	onMembers("mtu-576 all", lowerMTU(576), everyone).needing(Namespaces),
-	onMembers("mtu-1000 all", lowerMTU(1000), everyone).needing(Namespaces),
-	onMembers("mtu-1200 all", lowerMTU(1200), everyone).needing(Namespaces),
+	onMembers("mtu-576 all", lowerMTU(576), everyone).needing(site.Links),
+	onMembers("mtu-1000 all", lowerMTU(1000), everyone).needing(site.Links),
+	onMembers("mtu-1200 all", lowerMTU(1200), everyone).needing(site.Links),
 }
 
 // Named returns the fault with the given name. It panics if there is none, so it is meant for names
@@ -127,7 +128,7 @@ func onMembers(name string, inject injector, target selector) Fault {
 	return Fault{Name: name, MinMembers: faultTolerant, target: target, inject: inject}
 }
 
-func (f Fault) needing(e Equipment) Fault {
+func (f Fault) needing(e site.Equipment) Fault {
 	f.Needs |= e
 	return f
 }

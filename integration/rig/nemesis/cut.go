@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -37,7 +38,7 @@ type schedule func(*Scene) iter.Seq[Step]
 func cut(name string, steps schedule) Fault {
 	return Fault{
 		Name:       name,
-		Needs:      Links,
+		Needs:      site.Links,
 		MinMembers: faultTolerant,
 		Steps:      steps,
 		Command:    timeline.Cut,

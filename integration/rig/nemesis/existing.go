@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -20,9 +21,9 @@ const Unchecked = "its effect was not checked, because it isolates no member"
 // ExistingScene describes a cluster that the laboratory did not start. Its hosts are the members with the given
 // indexes, in that order. Only the faults that control has planned may be injected into it.
 func ExistingScene(c *existing.Cluster, control *existing.Control, order []int) *Scene {
-	s := &Scene{Links: control, control: control}
+	s := &Scene{Links: control, equipment: site.Links, control: control}
 	for _, i := range order {
-		s.Hosts = append(s.Hosts, Host{Index: i, existing: c.Members[i]})
+		s.Hosts = append(s.Hosts, Host{Host: &site.Host{Index: i}, existing: c.Members[i]})
 	}
 	return s
 }

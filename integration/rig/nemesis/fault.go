@@ -9,6 +9,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -19,32 +20,11 @@ const (
 	observeInterval = 20 * time.Millisecond
 )
 
-// Equipment is a set of the optional parts of a Scene.
-type Equipment uint
-
-// Each kind of equipment corresponds to a field of Scene or Host.
-const (
-	Links          Equipment = 1 << iota // Scene.Links
-	EmulatedLinks                        // Scene.Emulated
-	Namespaces                           // Scene.Namespaces
-	Replacements                         // Scene.Membership
-	LoadGenerator                        // Scene.LoadGenerator
-	MemberIDs                            // Host.ID
-	SyncGates                            // Host.Syncs
-	MemoryDisks                          // Host.MemoryDisk
-	FreezableDisks                       // Host.FreezableDisk
-	CPUGroups                            // Host.CPU
-	Servers                              // Scene.Own and Scene.Other
-)
-
-// Has reports whether e includes all of other.
-func (e Equipment) Has(other Equipment) bool { return e&other == other }
-
 // A Fault is an entry of the catalog.
 type Fault struct {
 	// Name consists of an action and a target, separated by a space.
 	Name  string
-	Needs Equipment
+	Needs site.Equipment
 	// MinMembers is the size of the smallest cluster in which the fault is meaningful.
 	MinMembers int
 	// Steps returns the cuts of a fault that cuts links, and is nil for other faults. The sequence
@@ -79,7 +59,7 @@ func (f Fault) Inject(ctx context.Context, s *Scene) (*Injection, error) {
 	if len(s.Hosts) < f.MinMembers {
 		return in, fmt.Errorf("cannot inject %q into %d members: use %d or more", f.Name, len(s.Hosts), f.MinMembers)
 	}
-	if !s.equipment().Has(f.Needs) {
+	if !s.equipment.Has(f.Needs) {
 		return in, fmt.Errorf("cannot inject %q: start the cluster with the equipment in Fault.Needs", f.Name)
 	}
 

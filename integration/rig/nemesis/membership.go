@@ -33,18 +33,17 @@ type Change struct {
 // replace removes a member from the cluster. Healing adds a new member on the same host.
 func replace(ctx context.Context, s *Scene, in *Injection) error {
 	h := in.victims[0]
-	if err := s.Membership.Remove(ctx, h.Index); err != nil {
+	if err := s.Site.Remove(ctx, h.Host); err != nil {
 		return err
 	}
 
 	in.Observed = "the cluster has removed " + h.Member.Name
 	in.Removed = members(in.victims)
 	in.heal = func(ctx context.Context) (string, error) {
-		m, err := s.Membership.Add(ctx, h.Index)
-		if err != nil {
+		if err := s.Site.Add(ctx, h.Host); err != nil {
 			return "", err
 		}
-		return m.Name + " has joined", nil
+		return h.Host.Member().Name + " has joined", nil
 	}
 	return nil
 }
@@ -76,7 +75,7 @@ func changeTwice(ctx context.Context, s *Scene, in *Injection) error {
 	in.Removed = members(in.victims)
 	for _, h := range in.victims {
 		in.Changes = append(in.Changes, requestChange(ctx, "remove "+h.Member.Name, func(ctx context.Context) error {
-			_, err := client.MemberRemove(ctx, h.ID)
+			_, err := client.MemberRemove(ctx, h.ID())
 			return err
 		}))
 	}

@@ -13,14 +13,15 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // idleScene returns a scene whose members are not running.
 func idleScene(members int) *Scene {
-	s := &Scene{Duration: 10 * time.Second}
+	s := &Scene{Duration: 10 * time.Second, equipment: site.SyncGates}
 	for i := range members {
-		s.Hosts = append(s.Hosts, Host{Index: i, Member: new(cluster.Member), Syncs: new(fault.SyncGate)})
+		s.Hosts = append(s.Hosts, Host{Host: &site.Host{Index: i, Syncs: new(fault.SyncGate)}, Member: new(cluster.Member)})
 	}
 	return s
 }
@@ -54,6 +55,7 @@ func TestEveryCutBeginsAtOnceAndEndsWhenHealed(t *testing.T) {
 			var cuts recordedCuts
 			scene := idleScene(f.MinMembers)
 			scene.Links = &cuts
+			scene.equipment |= site.Links
 
 			injection, injectErr := f.Inject(t.Context(), scene)
 			time.Sleep(scene.Duration)

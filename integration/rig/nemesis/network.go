@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/guard"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 const (
@@ -33,13 +34,13 @@ func impair(name string, links linkSelector, shape netns.Shape) Fault {
 
 	inject := func(_ context.Context, s *Scene, in *Injection) error {
 		impaired := links(indexes(s.Hosts))
-		before := s.Emulated.Packets()
-		s.Emulated.Set(shape, impaired...)
+		before := s.Site.Emulated.Packets()
+		s.Site.Emulated.Set(shape, impaired...)
 
 		in.Observed = fmt.Sprintf("%d links are impaired", len(impaired))
 		in.heal = func(context.Context) (string, error) {
-			s.Emulated.Set(netns.Shape{Delay: UsualDelay}, impaired...)
-			packets := s.Emulated.Packets() - before
+			s.Site.Emulated.Set(netns.Shape{Delay: UsualDelay}, impaired...)
+			packets := s.Site.Emulated.Packets() - before
 			if packets == 0 {
 				return "", errors.New("no packet has entered the impaired network: check that the members use it")
 			}
@@ -47,15 +48,15 @@ func impair(name string, links linkSelector, shape netns.Shape) Fault {
 		}
 		return nil
 	}
-	return Fault{Name: name, Needs: EmulatedLinks, MinMembers: faultTolerant, Shape: shape, inject: inject}
+	return Fault{Name: name, Needs: site.EmulatedLinks, MinMembers: faultTolerant, Shape: shape, inject: inject}
 }
 
 // lowerMTU returns an injector that sets the MTU of all devices. It can run before the members exist.
 func lowerMTU(mtu int) injector {
 	return func(ctx context.Context, s *Scene, in *Injection) error {
 		in.Observed = fmt.Sprintf("the MTU is %d", mtu)
-		in.heal = func(ctx context.Context) (string, error) { return "", s.Namespaces.SetMTU(ctx, usualMTU) }
-		return s.Namespaces.SetMTU(ctx, mtu)
+		in.heal = func(ctx context.Context) (string, error) { return "", s.Site.Namespaces.SetMTU(ctx, usualMTU) }
+		return s.Site.Namespaces.SetMTU(ctx, mtu)
 	}
 }
 
@@ -66,7 +67,7 @@ func refuseConnections(ctx context.Context, s *Scene, in *Injection) error {
 		return err
 	}
 	run := func(ctx context.Context, command string) error {
-		return each(in.victims, func(h Host) error { return s.Namespaces.Run(ctx, h.Index, command) })
+		return each(in.victims, func(h Host) error { return s.Site.Namespaces.Run(ctx, h.Index, command) })
 	}
 
 	in.Observed = names(in.victims) + " refuse new connections"
@@ -74,7 +75,7 @@ func refuseConnections(ctx context.Context, s *Scene, in *Injection) error {
 	if err := run(ctx, refuseCommand); err != nil {
 		return err
 	}
-	return each(in.victims, func(h Host) error { return checkRefuses(s.Namespaces, h.Index) })
+	return each(in.victims, func(h Host) error { return checkRefuses(s.Site.Namespaces, h.Index) })
 }
 
 // checkRefuses returns nil if another host cannot connect to a listener on the given host.

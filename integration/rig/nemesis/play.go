@@ -12,7 +12,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -28,9 +27,6 @@ type Play struct {
 	Timeline timeline.Timeline
 	Duration time.Duration
 	Seed     uint64
-	// Shape and Distances are what the caller has applied to Scene.Emulated with ShapeLinks. Faults add to them.
-	Shape     netns.Shape
-	Distances timeline.Distances
 	// FirstLeader, if not empty, names the member that Run makes the leader before the timeline starts.
 	FirstLeader string
 
@@ -154,7 +150,7 @@ func newDriver(p Play) (*driver, error) {
 
 	// CommandsFor has checked the timeline of an existing cluster.
 	if p.Scene.control == nil {
-		if err := CheckPlayable(p.Timeline, p.Scene.equipment()); err != nil {
+		if err := CheckPlayable(p.Timeline, p.Scene.equipment); err != nil {
 			return nil, err
 		}
 	}
@@ -163,7 +159,7 @@ func newDriver(p Play) (*driver, error) {
 		Play:        p,
 		hosts:       hosts,
 		watcher:     newWatcher(hosts, p.Scene.control),
-		network:     &network{scene: p.Scene, base: p.Shape, distances: p.Distances, crashed: map[int]bool{}},
+		network:     &network{scene: p.Scene, crashed: map[int]bool{}},
 		nominations: make(chan nomination),
 		down:        make([]bool, size),
 	}, nil

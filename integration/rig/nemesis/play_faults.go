@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // A method says how a fault of a timeline is injected into real processes.
 type method struct {
-	needs Equipment
+	needs site.Equipment
 	// inject is called once for each victim. It is nil for faults of the network.
 	inject injector
 	// stops is set if the victims' processes may exit.
@@ -35,39 +36,39 @@ func methodOf(s timeline.Step) (method, bool) {
 		return method{inject: kill, stops: true}, true
 	case timeline.Crash:
 		// The links must be cut before the kernel closes the connections, and only emulated ones are cut at once.
-		return method{needs: Links | EmulatedLinks, inject: kill, stops: true, isolates: true}, true
+		return method{needs: site.Links | site.EmulatedLinks, inject: kill, stops: true, isolates: true}, true
 	case timeline.Terminate:
 		return method{inject: terminate, stops: true}, true
 	case timeline.Pause:
 		return method{inject: pause}, true
 	case timeline.Swap:
-		return method{needs: Servers, inject: swap, stops: true}, true
+		return method{needs: site.OtherServer, inject: swap, stops: true}, true
 	case timeline.FullDisk:
-		return method{needs: SyncGates | MemoryDisks, inject: fillDisk, stops: true}, true
+		return method{needs: site.SyncGates | site.MemoryDisks, inject: fillDisk, stops: true}, true
 	case timeline.CPULimit:
-		return method{needs: CPUGroups, inject: limitCPU}, true
+		return method{needs: site.CPUGroups, inject: limitCPU}, true
 
 	case timeline.SlowDisk:
-		return method{needs: SyncGates, inject: slowSyncs(s.Delay)}, true
+		return method{needs: site.SyncGates, inject: slowSyncs(s.Delay)}, true
 	case timeline.StallDisk:
-		return method{needs: SyncGates, inject: stallSyncs}, true
+		return method{needs: site.SyncGates, inject: stallSyncs}, true
 	case timeline.StallApply:
-		return method{needs: SyncGates, inject: stallApply}, true
+		return method{needs: site.SyncGates, inject: stallApply}, true
 	case timeline.Defragment:
-		return method{needs: SyncGates, inject: defragment}, true
+		return method{needs: site.SyncGates, inject: defragment}, true
 
 	case timeline.Partition, timeline.Hub, timeline.Cut:
-		return method{needs: Links}, true
+		return method{needs: site.Links}, true
 	case timeline.Delay, timeline.Loss:
-		return method{needs: Links | EmulatedLinks}, true
+		return method{needs: site.Links | site.EmulatedLinks}, true
 	}
 	return method{}, false
 }
 
-// Needs returns the equipment that a [Play] of the timeline needs. If that includes EmulatedLinks, the
+// Needs returns the equipment that a [Play] of the timeline needs. If that includes site.EmulatedLinks, the
 // emulated network serves as Scene.Links too.
-func Needs(t timeline.Timeline) Equipment {
-	var all Equipment
+func Needs(t timeline.Timeline) site.Equipment {
+	var all site.Equipment
 	for _, s := range t {
 		m, _ := methodOf(s)
 		all |= m.needs
@@ -76,7 +77,7 @@ func Needs(t timeline.Timeline) Equipment {
 }
 
 // Playable returns the faults that a [Play] can inject with the given equipment.
-func Playable(available Equipment) []timeline.Fault {
+func Playable(available site.Equipment) []timeline.Fault {
 	return slices.DeleteFunc(timeline.Faults(), func(f timeline.Fault) bool {
 		m, ok := methodOf(timeline.Step{Fault: f})
 		return !ok || !available.Has(m.needs)
@@ -85,7 +86,7 @@ func Playable(available Equipment) []timeline.Fault {
 
 // CheckPlayable returns an error that names each fault and phase of the timeline that a [Play] cannot
 // inject with the given equipment.
-func CheckPlayable(t timeline.Timeline, available Equipment) error {
+func CheckPlayable(t timeline.Timeline, available site.Equipment) error {
 	var errs []error
 	for _, s := range t {
 		m, ok := methodOf(s)

@@ -6,36 +6,19 @@ import (
 	"sync"
 
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // percent converts a probability to the unit of netns.Shape.Loss.
 const percent = 100
 
-// ShapeLinks gives all links a shape, whose delay the distances replace between sites. The index of each
-// host must be the timeline's number of its member, as it is in a new cluster.
-func ShapeLinks(network *netns.Emulated, shape netns.Shape, distances timeline.Distances) {
-	for _, link := range network.Links() {
-		network.Set(shapeOf(link, shape, distances), link)
-	}
-}
-
-// shapeOf returns the shape of a link without faults.
-func shapeOf(link netns.Link, shape netns.Shape, distances timeline.Distances) netns.Shape {
-	if rtt, distant := distances.Between(link.From, link.To); distant {
-		shape.Delay = rtt / 2
-	}
-	return shape
-}
-
 // linkStates holds the state of every link, by the indexes of its hosts.
 type linkStates map[netns.Link]timeline.LinkState
 
 // A network combines the faults of the links with the crashes of hosts. It is safe for concurrent use.
 type network struct {
-	scene     *Scene
-	base      netns.Shape
-	distances timeline.Distances
+	scene *Scene
 
 	mu      sync.Mutex
 	states  linkStates
@@ -48,10 +31,9 @@ func (n *network) set(ctx context.Context, states linkStates) error {
 	defer n.mu.Unlock()
 
 	n.states = states
-	if n.scene.Emulated != nil {
+	if n.scene.equipment.Has(site.EmulatedLinks) {
 		for link, state := range states {
-			shape := shapeOf(link, n.base, n.distances)
-			n.scene.Emulated.Set(impaired(shape, state), link)
+			n.scene.Site.Emulated.Set(impaired(n.scene.Site.Shape(link), state), link)
 		}
 	}
 	return n.cut(ctx)

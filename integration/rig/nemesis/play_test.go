@@ -13,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/dev/bubble"
 )
@@ -35,6 +36,7 @@ func newIdlePlay(t *testing.T, steps ...timeline.Step) *idlePlay {
 	p := new(idlePlay)
 	scene := idleScene(3)
 	scene.Links = &p.cuts
+	scene.equipment |= site.Links
 	for i, h := range scene.Hosts {
 		h.Member.Name = timeline.MemberName(2 - i)
 	}

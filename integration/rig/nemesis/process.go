@@ -10,6 +10,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 const (
@@ -116,18 +117,15 @@ func restartWithPeerDown(ctx context.Context, s *Scene, in *Injection) error {
 	return nil
 }
 
-// swap stops a member gracefully and restarts it as Scene.Other. Healing restarts it as Scene.Own,
-// unless the two are the same.
+// swap stops a member gracefully and restarts it with the site's other server. Healing changes it back.
 func swap(ctx context.Context, s *Scene, in *Injection) (err error) {
 	m := in.victims[0].Member
-	if s.Own != s.Other {
-		in.heal = func(ctx context.Context) (string, error) { return restartAs(ctx, m, s.Own) }
-	}
-	in.Observed, err = restartAs(ctx, m, s.Other)
+	in.heal = func(ctx context.Context) (string, error) { return restartAs(ctx, m, s.Site.Config.Server) }
+	in.Observed, err = restartAs(ctx, m, s.Site.Config.Other)
 	return err
 }
 
-func restartAs(ctx context.Context, m *cluster.Member, server Server) (observed string, err error) {
+func restartAs(ctx context.Context, m *cluster.Member, server site.Server) (observed string, err error) {
 	m.Stop()
 	m.SetBinary(server.Path)
 	if err := m.Restart(ctx); err != nil {
@@ -138,12 +136,17 @@ func restartAs(ctx context.Context, m *cluster.Member, server Server) (observed 
 	if err != nil {
 		return "", err
 	}
+
+	name := "dv"
+	if server.Stock {
+		name = "stock"
+	}
 	runsStock := len(states) == 0
 	if runsStock != server.Stock {
 		return "", fmt.Errorf("%s does not run as %s: check that %s is the right binary",
-			m.Name, server.name(), server.Path)
+			m.Name, name, server.Path)
 	}
-	return m.Name + " now runs as " + server.name(), nil
+	return m.Name + " now runs as " + name, nil
 }
 
 // limitCPU limits a member's CPU time. It takes effect when the member has run into the limit.

@@ -11,48 +11,47 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/existing"
-	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/site"
 )
 
 // A Scene describes a cluster at the moment at which a fault begins. Fields that the fault does not
 // use may be left zero.
 type Scene struct {
-	Cluster *cluster.Cluster
+	Site *site.Site // nil in an ExistingScene
 	// Hosts lists the leader's host, and then those of the followers in the order in which faults
 	// target them.
 	Hosts []Host
-
-	Links      Cutter
-	Emulated   *netns.Emulated
-	Namespaces *netns.Hosts
-	Membership Membership
+	Links Cutter
 	// LoadGenerator is a command that passes its additional arguments, a kind of load and the
 	// endpoints, to [GenerateLoad].
 	LoadGenerator []string
-	// Own is the server that the members run, and Other is the one that "swap" starts.
-	Own, Other Server
 
 	// Duration is how long the caller lets the fault last. Faults with several steps derive their
 	// pace from it and from Seed.
 	Duration time.Duration
 	Seed     uint64
 
-	control *existing.Control // set only by ExistingScene
+	equipment site.Equipment
+	control   *existing.Control // set only by ExistingScene
+}
+
+// NewScene describes a site. The scene's hosts are those with the given indexes, or else all in their order.
+func NewScene(s *site.Site, order ...int) *Scene {
+	scene := &Scene{Site: s, Links: s, equipment: s.Config.Needs}
+	for i, h := range s.Hosts {
+		if order != nil {
+			h = s.Hosts[order[i]]
+		}
+		scene.Hosts = append(scene.Hosts, Host{Host: h, Member: h.Member()})
+	}
+	return scene
 }
 
 // A Host is a member and its equipment.
 type Host struct {
-	// Index identifies the host in the network.
-	Index  int
+	*site.Host
 	Member *cluster.Member
-	// ID is the member's ID in the cluster.
-	ID uint64
-
-	Syncs         *fault.SyncGate
-	MemoryDisk    *fault.MemoryDisk
-	FreezableDisk *fault.FreezableDisk
-	CPU           *fault.CPUGroup
 
 	existing *existing.Member // takes the place of Member in an ExistingScene
 }
@@ -77,50 +76,6 @@ func (h Host) connect() (client *clientv3.Client, release func(), err error) {
 type Cutter interface {
 	// Cut cuts the given links and restores all others.
 	Cut(ctx context.Context, links []netns.Link) error
-}
-
-// A Membership replaces the members of hosts, which are identified by Host.Index.
-type Membership interface {
-	// Remove removes the host's member from the cluster and stops it.
-	Remove(ctx context.Context, host int) error
-	// Add starts a new member on a host that has none.
-	Add(ctx context.Context, host int) (*cluster.Member, error)
-}
-
-// A Server is the binary of etcd-dv or of stock etcd.
-type Server struct {
-	Path  string
-	Stock bool
-}
-
-func (s Server) name() string {
-	if s.Stock {
-		return "stock"
-	}
-	return "dv"
-}
-
-// equipment returns what the scene provides. All hosts are equipped alike.
-func (s *Scene) equipment() (all Equipment) {
-	host := s.Hosts[0]
-	for e, present := range map[Equipment]bool{
-		Links:          s.Links != nil,
-		EmulatedLinks:  s.Emulated != nil,
-		Namespaces:     s.Namespaces != nil,
-		Replacements:   s.Membership != nil,
-		LoadGenerator:  len(s.LoadGenerator) > 0,
-		MemberIDs:      host.ID != 0,
-		SyncGates:      host.Syncs != nil,
-		MemoryDisks:    host.MemoryDisk != nil,
-		FreezableDisks: host.FreezableDisk != nil,
-		CPUGroups:      host.CPU != nil,
-		Servers:        s.Own.Path != "" && s.Other.Path != "",
-	} {
-		if present {
-			all |= e
-		}
-	}
-	return all
 }
 
 // randomDurations returns a source of durations from shortest up to longest, which Seed determines.

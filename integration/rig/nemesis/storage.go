@@ -127,7 +127,7 @@ func restore(save backupFunc) injector {
 		h := in.victims[0]
 		saving, cancel := context.WithTimeout(ctx, observeTimeout)
 		defer cancel()
-		backup, err := save(saving, s.Cluster, h.Member)
+		backup, err := save(saving, s.Site.Cluster, h.Member)
 		if err != nil {
 			return err
 		}
@@ -155,9 +155,8 @@ func replaceUnlessServing(ctx context.Context, s *Scene, h Host) (observed strin
 	if h.Member.Pid() == 0 {
 		observed = "the member exited"
 	}
-	if err := s.Membership.Remove(ctx, h.Index); err != nil {
+	if err := s.Site.Remove(ctx, h.Host); err != nil {
 		return observed, err
 	}
-	_, err = s.Membership.Add(ctx, h.Index)
-	return observed + " and was replaced", err
+	return observed + " and was replaced", s.Site.Add(ctx, h.Host)
 }

@@ -1,0 +1,63 @@
+package site
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/raftdv/dv/integration/rig/load"
+)
+
+// leaderPoll is the pause before a member is asked for its leader again.
+const leaderPoll = 50 * time.Millisecond
+
+// Elected waits until a majority of the given hosts reports the same leader, and returns that leader's host and
+// term. The leader itself need not respond.
+func Elected(ctx context.Context, hosts []*Host) (leader *Host, term uint64, err error) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	statuses := make(chan *etcdserverpb.StatusResponse)
+	for _, h := range hosts {
+		asking.Go(func() { h.pollStatus(ctx, statuses) })
+	}
+
+	leaders := map[uint64]uint64{} // by the ID of the reporting member
+	for {
+		select {
+		case <-ctx.Done():
+			return nil, 0, fmt.Errorf("no majority has reported a leader: %w", ctx.Err())
+		case status := <-statuses:
+			leaders[status.Header.MemberId] = status.Leader
+			agreeing := 0
+			for _, id := range leaders {
+				if id == status.Leader {
+					agreeing++
+				}
+			}
+
+			i := slices.IndexFunc(hosts, func(h *Host) bool { return h.ID() == status.Leader })
+			if i >= 0 && agreeing > len(hosts)/2 {
+				return hosts[i], status.RaftTerm, nil
+			}
+		}
+	}
+}
+
+func (h *Host) pollStatus(ctx context.Context, statuses chan<- *etcdserverpb.StatusResponse) {
+	for ctx.Err() == nil {
+		if status, err := h.Status(ctx); err == nil {
+			select {
+			case statuses <- status:
+			case <-ctx.Done():
+			}
+		}
+		load.Sleep(ctx, leaderPoll)
+	}
+}
