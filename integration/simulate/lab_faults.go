@@ -38,7 +38,8 @@ func memberFaultOf(f timeline.Fault) memberFault {
 // LabFaults returns the faults that RunLab can inject.
 func LabFaults() []timeline.Fault {
 	return slices.DeleteFunc(timeline.Faults(), func(f timeline.Fault) bool {
-		return !f.OnNetwork() && memberFaultOf(f) == nil
+		onLinks := f.Cuts() || f == timeline.Delay || f == timeline.Loss
+		return !onLinks && memberFaultOf(f) == nil
 	})
 }
 
@@ -49,6 +50,9 @@ func CheckSupported(steps timeline.Timeline) error {
 		if !slices.Contains(LabFaults(), s.Fault) {
 			errs = append(errs, fmt.Errorf("the simulator cannot inject the fault %s: "+
 				"use real processes, with storm --real or jepsen --scenario", s.Fault))
+		} else if s.Jitter != 0 {
+			errs = append(errs, errors.New("the simulator cannot inject a delay with jitter: "+
+				"use real processes, or a link model that has jitter"))
 		}
 	}
 	return errors.Join(errs...)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -22,11 +23,15 @@ var stepKeys = []struct{ name, about string }{
 	{name: "target", about: "The members or links that it strikes."},
 	{name: "at", about: "When it begins, counted from the end of the warm-up. Default 0s."},
 	{name: "for", about: "How long it lasts. By default, it lasts until the end."},
+	{name: "vary", about: "The most by which each injection is randomly longer or shorter."},
 	{name: "every", about: "The period with which it is repeated. By default, it happens once."},
 	{name: "count", about: "The most repetitions, or the number of nominees to strike."},
 	{name: "phase", about: "When it strikes the nominee. Default campaign."},
 	{name: "delay", about: "The added time, for the faults delay and slow-disk."},
 	{name: "loss", about: "The probability of a loss, for the fault loss."},
+	{name: "jitter", about: "The most by which the fault delay varies between packets."},
+	{name: "share", about: "The share of packets, for the faults that name it."},
+	{name: "limit", about: "The bits, bytes or datagrams, for the faults that name it."},
 }
 
 // noFault is the fault of a step that does nothing.
@@ -130,13 +135,17 @@ func (c *Cell) addStep(mapping *yaml.Node, topology *timeline.Topology, duration
 		Phase:  timeline.Phase(r.text("phase")),
 		Delay:  r.duration("delay"),
 		Loss:   r.number("loss"),
+		Vary:   r.duration("vary"),
+		Jitter: r.duration("jitter"),
+		Share:  r.number("share"),
+		Limit:  r.integer("limit", 0, 1, math.MaxInt),
 	}
 	if r.err != nil {
 		return r.err
 	}
 
 	// A fault of size zero is omitted, so that a sweep can begin with the undisturbed cluster.
-	if step.Fault == noFault || slices.ContainsFunc([]string{"for", "count", "delay", "loss"}, r.isZero) {
+	if step.Fault == noFault || slices.ContainsFunc([]string{"for", "count", "delay", "loss", "share"}, r.isZero) {
 		return nil
 	}
 

@@ -84,10 +84,9 @@ func (ds Distances) ToMajority(leader, members int, local time.Duration, active 
 // silences reports whether the injection keeps a follower from acknowledging entries over its direct link.
 func (in *Injection) silences(leader, follower int) bool {
 	switch in.Fault {
-	case Kill, Crash, Terminate, Pause, FullDisk, StallDisk:
+	case Kill, Crash, Terminate, Pause, Replace, FullDisk, FreezeDisk, StallDisk:
 		return slices.Contains(in.Members, follower)
-	case Partition, Hub, Cut:
-		return in.hasLink(Link{From: leader, To: follower}) || in.hasLink(Link{From: follower, To: leader})
 	}
-	return false
+	onPath := in.HasLink(Link{From: leader, To: follower}) || in.HasLink(Link{From: follower, To: leader})
+	return in.Fault.Cuts() && onPath
 }

@@ -24,7 +24,10 @@ const (
 
 // An Injection is one occurrence of a step's fault.
 type Injection struct {
+	// Step has the injection's own duration, if that varies.
 	Step
+	// Index is the position of the step in the timeline.
+	Index int
 	// Members holds the victims of a fault that acts on members, and Links those of a fault of the
 	// network. Both are sorted.
 	Members []int
@@ -34,22 +37,26 @@ type Injection struct {
 }
 
 // String names the fault and its victims, such as "pause leader (m2)".
-func (in *Injection) String() string {
+func (in *Injection) String() string { return in.Name() + " (" + in.Victims(MemberName) + ")" }
+
+// Victims lists the injection's members or links, given the names of the members.
+func (in *Injection) Victims(name func(member int) string) string {
 	var victims []string
 	for _, m := range in.Members {
-		victims = append(victims, MemberName(m))
+		victims = append(victims, name(m))
 	}
 	for _, l := range in.Links {
-		if !in.hasLink(Link{From: l.To, To: l.From}) {
-			victims = append(victims, MemberName(l.From)+"->"+MemberName(l.To))
+		if !in.HasLink(Link{From: l.To, To: l.From}) {
+			victims = append(victims, name(l.From)+"->"+name(l.To))
 		} else if l.From < l.To {
-			victims = append(victims, MemberName(l.From)+"<->"+MemberName(l.To))
+			victims = append(victims, name(l.From)+"<->"+name(l.To))
 		}
 	}
-	return in.Name() + " (" + strings.Join(victims, ", ") + ")"
+	return strings.Join(victims, ", ")
 }
 
-func (in *Injection) hasLink(l Link) bool {
+// HasLink reports whether the fault acts on a link.
+func (in *Injection) HasLink(l Link) bool {
 	_, found := slices.BinarySearchFunc(in.Links, l, func(a, b Link) int {
 		return cmp.Or(a.From-b.From, a.To-b.To)
 	})
@@ -62,7 +69,7 @@ type Action struct {
 	End bool
 }
 
-// A LinkState is the combined effect of the current faults on a link.
+// A LinkState is the combined effect of the current cuts, delays and losses on a link.
 type LinkState struct {
 	Cut   bool
 	Delay time.Duration // in addition to the link's own
@@ -80,7 +87,9 @@ type Config struct {
 	Duration time.Duration
 	// Leader is the leader at the start. If it is NoMember, the seed selects the target FirstLeader.
 	Leader int
-	// Seed determines which followers are targeted, and the random phases.
+	// Followers, if not nil, lists all other members in the order in which faults target them.
+	Followers []int
+	// Seed determines that order by default, the random phases, and the durations that vary.
 	Seed uint64
 }
 
@@ -109,6 +118,7 @@ type Player struct {
 // A cursor is the progress of one step.
 type cursor struct {
 	Step
+	index int           // in the timeline
 	total int           // number of injections
 	next  int           // index of the next one
 	retry time.Duration // the earliest time at which the step looks for a victim again
@@ -138,12 +148,15 @@ func NewPlayer(cfg Config) *Player {
 	p := &Player{rng: rand.New(rand.NewPCG(cfg.Seed, 0))}
 
 	p.order = slices.DeleteFunc(p.rng.Perm(cfg.Members), func(m int) bool { return m == cfg.Leader })
+	if cfg.Followers != nil {
+		p.order = slices.Clone(cfg.Followers)
+	}
 	if cfg.Leader != NoMember {
 		p.order = append(p.order, cfg.Leader)
 	}
 
-	for _, s := range cfg.Timeline {
-		c := &cursor{Step: s, total: s.injections(cfg.Duration)}
+	for i, s := range cfg.Timeline {
+		c := &cursor{Step: s, index: i, total: s.injections(cfg.Duration)}
 		if s.Target.HasNominee() {
 			c.phase = cmp.Or(s.Phase, AtCampaign)
 			c.struckUntil = map[int]time.Duration{}
@@ -188,7 +201,7 @@ func (p *Player) Advance(now time.Duration, leader int) []Action {
 		}
 
 		r := &roster{order: p.order, leader: NoMember, nominee: s.nominee}
-		if !p.begin(now, s.cursor.Step, r) {
+		if p.begin(now, s.cursor, r) == nil {
 			// The step waits for another nominee.
 			s.cursor.next--
 			delete(s.cursor.struckUntil, s.nominee)
@@ -217,9 +230,9 @@ func (p *Player) advanceStep(now time.Duration, c *cursor, leader int) {
 	}
 
 	r := &roster{order: p.order, leader: leader, followers: p.followers(leader), turn: c.next}
-	if p.begin(now, c.Step, r) {
+	if in := p.begin(now, c, r); in != nil {
 		c.next++
-		c.retry = now + c.For
+		c.retry = now + in.For
 	} else {
 		c.retry = now + targetPollInterval
 	}
@@ -240,9 +253,14 @@ func (p *Player) followers(leader int) []int {
 	return append(running, stopped...)
 }
 
-// begin adds an injection to the active ones. It returns false if the step has no victim.
-func (p *Player) begin(now time.Duration, s Step, r *roster) bool {
-	in := &Injection{Step: s, until: Never}
+// begin adds an injection to the active ones. It returns nil if the step has no victim.
+func (p *Player) begin(now time.Duration, c *cursor, r *roster) *Injection {
+	s := c.Step
+	if s.Vary != 0 {
+		s.For += time.Duration(p.rng.Int64N(2*int64(s.Vary))) - s.Vary
+	}
+
+	in := &Injection{Step: s, Index: c.index, until: Never}
 	if s.For != 0 || s.Fault.resource() == raft {
 		in.until = now + s.For
 	}
@@ -256,12 +274,12 @@ func (p *Player) begin(now time.Duration, s Step, r *roster) bool {
 		})
 	}
 	if len(in.Links)+len(in.Members) == 0 {
-		return false
+		return nil
 	}
 
 	p.active = append(p.active, in)
 	p.missed--
-	return true
+	return in
 }
 
 // end ends the injections whose time is over.
@@ -311,12 +329,12 @@ func (p *Player) Link(l Link) LinkState {
 	var state LinkState
 	for _, in := range p.active {
 		switch {
-		case !in.hasLink(l):
+		case !in.HasLink(l):
 		case in.Fault == Delay:
 			state.Delay += in.Delay
 		case in.Fault == Loss:
 			state.Loss = state.LossWith(in.Loss)
-		default:
+		case in.Fault.Cuts():
 			state.Cut = true
 		}
 	}

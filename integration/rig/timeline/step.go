@@ -8,8 +8,13 @@ import (
 	"time"
 )
 
-// MinEvery is the shortest period with which a step can be repeated.
-const MinEvery = 10 * time.Millisecond
+const (
+	// MinEvery is the shortest period with which a step can be repeated.
+	MinEvery = 10 * time.Millisecond
+	// MaxMTU is the MTU of a healthy link, and minMTU is the least that IPv4 hosts must accept.
+	MaxMTU = 1500
+	minMTU = 576
+)
 
 // A Timeline is a list of steps. Steps that are due at the same time begin in the order of the list.
 type Timeline []Step
@@ -22,6 +27,8 @@ type Step struct {
 	At time.Duration `json:"at,omitempty"`
 	// For is the duration of the fault. If it is 0, the fault lasts until the end of the timeline.
 	For time.Duration `json:"for,omitempty"`
+	// Vary makes each injection longer or shorter by a random time of up to this.
+	Vary time.Duration `json:"vary,omitempty"`
 	// Every, if not 0, is the period with which the fault is repeated.
 	Every time.Duration `json:"every,omitempty"`
 	// Count limits the number of injections. If it is 0, a periodic fault is repeated until the end of
@@ -29,9 +36,14 @@ type Step struct {
 	Count int `json:"count,omitempty"`
 	// Phase is the moment at which the fault strikes the nominee. The default is AtCampaign.
 	Phase Phase `json:"phase,omitempty"`
-	// Delay is the parameter of the faults Delay and SlowDisk, and Loss that of the fault Loss.
+
+	// These are the parameters of the faults that name them in [Fault.About].
 	Delay time.Duration `json:"delay,omitempty"`
 	Loss  float64       `json:"loss,omitempty"`
+	Share float64       `json:"share,omitempty"`
+	Limit int           `json:"limit,omitempty"`
+	// Jitter makes the fault Delay longer or shorter for each packet, by a random time of up to this.
+	Jitter time.Duration `json:"jitter,omitempty"`
 }
 
 // Name returns the fault and the target, such as "pause leader".
@@ -49,8 +61,11 @@ func (s Step) String() string {
 	fmt.Fprintf(&b, "at %v: %s", s.At, s.Name())
 	add(s.Phase != "", " in the phase %s", s.Phase)
 	add(s.Delay != 0, " by %v", s.Delay)
-	add(s.Loss != 0, " with probability %v", s.Loss)
+	add(s.Jitter != 0, " ± %v", s.Jitter)
+	add(s.Loss+s.Share != 0, " with probability %v", s.Loss+s.Share)
+	add(s.Limit != 0, " with the limit %d", s.Limit)
 	add(s.For != 0, " for %v", s.For)
+	add(s.Vary != 0, " ± %v", s.Vary)
 	add(s.Every != 0, " every %v", s.Every)
 	add(s.Count > 1, ", %d times", s.Count)
 	return b.String()
@@ -82,15 +97,28 @@ func (s Step) Validate(members int, duration time.Duration) error {
 	var p problems
 	s.checkTarget(&p, members)
 	s.checkTimes(&p, duration)
-
-	takesDelay := s.Fault == Delay || s.Fault == SlowDisk
-	p.add(s.Delay != 0 && !takesDelay, "the fault %s has no delay: remove that key", s.Fault)
-	p.add(s.Loss != 0 && s.Fault != Loss, "the fault %s has no loss: remove that key", s.Fault)
-	p.add(s.Delay <= 0 && takesDelay, "the fault %s needs a delay, like delay: 50ms", s.Fault)
-
-	isProbability := s.Loss > 0 && s.Loss < 1
-	p.add(s.Fault == Loss && !isProbability, "the fault loss needs a probability below 1, like loss: 0.1")
+	s.checkParameters(&p)
 	return errors.Join(p...)
+}
+
+func (s Step) checkParameters(p *problems) {
+	check := func(key string, isSet, isValid bool, want string) {
+		takes := s.Fault.definition().key == key
+		p.add(isSet && !takes, "the fault %s has no %s: remove that key", s.Fault, key)
+		p.add(takes && !isValid, "the fault %s needs %s", s.Fault, want)
+	}
+	check("delay", s.Delay != 0, s.Delay > 0, "a delay, like delay: 50ms")
+	check("loss", s.Loss != 0, s.Loss > 0 && s.Loss < 1, "a probability below 1, like loss: 0.1")
+	check("share", s.Share != 0, s.Share > 0 && s.Share < 1, "a probability below 1, like share: 0.1")
+
+	if s.Fault == MTU || s.Fault == PathMTU {
+		check("limit", true, s.Limit >= minMTU && s.Limit <= MaxMTU, fmt.Sprintf("a limit from %d to %d", minMTU, MaxMTU))
+	} else {
+		check("limit", s.Limit != 0, s.Limit > 0, "a limit, like limit: 1000")
+	}
+
+	fitsDelay := s.Fault == Delay && s.Jitter > 0 && s.Jitter <= s.Delay
+	p.add(s.Jitter != 0 && !fitsDelay, "only the fault delay has a jitter, of at most its delay: change that key")
 }
 
 func (s Step) checkTarget(p *problems, members int) {
@@ -100,9 +128,10 @@ func (s Step) checkTarget(p *problems, members int) {
 	}
 
 	isLinks := s.Target.parse().to != nil
-	p.add(isLinks && !s.Fault.takesLinks(), "the fault %s acts on members: use cut, delay or loss for links", s.Fault)
+	p.add(isLinks && s.Fault.resource() != links, "the fault %s acts on members: use cut, delay or loss for links", s.Fault)
 	p.add(!s.canStrike(members), "%s would affect nothing in a cluster of %d: change the target", s.Name(), members)
-	p.add(s.Fault == AlignTimers && s.Target != All, "the fault %s needs the target all", s.Fault)
+	needsAll := s.Fault == AlignTimers || s.Fault == Ring
+	p.add(needsAll && s.Target != All, "the fault %s needs the target all", s.Fault)
 
 	if s.Phase != "" {
 		p.add(!slices.Contains(Phases(), s.Phase), "unknown phase %q: use any of %s", s.Phase, join(Phases()))
@@ -140,11 +169,13 @@ func (s Step) canStrike(members int) bool {
 }
 
 func (s Step) checkTimes(p *problems, duration time.Duration) {
-	p.add(min(s.At, s.For, s.Every) < 0 || s.Count < 0, "times and counts must not be negative")
+	p.add(min(s.At, s.For, s.Vary, s.Every) < 0 || s.Count < 0, "times and counts must not be negative")
 	p.add(s.At >= duration, "the fault begins at %v, but the scenario ends at %v: raise its duration", s.At, duration)
 
 	isEvent := s.Fault.resource() == raft
 	p.add(isEvent && s.For != 0, "the fault %s has no duration: remove the key for", s.Fault)
+	p.add(s.Fault == Hold && s.For == 0, "the fault hold needs a duration, like for: 300ms")
+	p.add(s.Vary > 0 && s.Vary >= s.For, "the duration varies by %v, so the key for must exceed that", s.Vary)
 
 	if s.Every == 0 {
 		p.add(s.Count > 1 && !s.Target.HasNominee(), "a count of %d needs a period, like every: 2s", s.Count)
@@ -154,7 +185,9 @@ func (s Step) checkTimes(p *problems, duration time.Duration) {
 	p.add(s.Every < MinEvery, "the period of %v is too short: use at least %v", s.Every, MinEvery)
 	p.add(s.Target.HasNominee(), "the target nominee has no period: use count to strike several nominees")
 	p.add(s.For == 0 && !isEvent, "a repeated fault needs a duration, like for: 80ms")
-	p.add(s.For > s.Every, "the fault lasts %v, which exceeds its period of %v: shorten it", s.For, s.Every)
+
+	longest := s.For + s.Vary
+	p.add(longest > s.Every, "the fault lasts %v, which exceeds its period of %v: shorten it", longest, s.Every)
 }
 
 // injections returns how often the step is due in a timeline of the given duration.

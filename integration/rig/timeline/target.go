@@ -15,21 +15,23 @@ type Target string
 
 // These are the roles. They are resolved each time that a fault begins.
 const (
-	Leader        = "leader"
-	Follower      = "follower"       // a running follower, and the same one as long as possible
-	OtherFollower = "other-follower" // the follower that comes next
-	Followers     = "followers"      // all members but the leader
-	Minority      = "minority"       // as many followers as the cluster can lose
-	Majority      = "majority"       // the smallest majority, including the leader
-	All           = "all"            // all members
-	Each          = "each"           // another member at each repetition, and the first leader last
-	FirstLeader   = "first-leader"   // the leader at the start of the timeline
-	FirstFollower = "first-follower" // the follower at the start of the timeline
-	Nominee       = "nominee"        // the next member that reaches Step.Phase of an election
+	Leader         = "leader"
+	Follower       = "follower"        // a running follower, and the same one as long as possible
+	OtherFollower  = "other-follower"  // the follower that comes next
+	Followers      = "followers"       // all members but the leader
+	Minority       = "minority"        // as many followers as the cluster can lose
+	LeaderMinority = "leader-minority" // as many members, including the leader
+	Majority       = "majority"        // the smallest majority, including the leader
+	All            = "all"             // all members
+	Each           = "each"            // another member at each repetition, and the first leader last
+	FirstLeader    = "first-leader"    // the leader at the start of the timeline
+	FirstFollower  = "first-follower"  // the follower at the start of the timeline
+	Nominee        = "nominee"         // the next member that reaches Step.Phase of an election
 )
 
 var roles = []string{
-	Leader, Follower, OtherFollower, Followers, Minority, Majority, All, Each, FirstLeader, FirstFollower, Nominee,
+	Leader, Follower, OtherFollower, Followers, Minority, LeaderMinority, Majority, All, Each, FirstLeader,
+	FirstFollower, Nominee,
 }
 
 // A Link is one direction of the connection between two members.
@@ -135,7 +137,7 @@ func (t Target) validate(members int) error {
 
 // needsLeader reports whether the role is defined only while the cluster has a leader.
 func needsLeader(role string) bool {
-	return slices.Contains([]string{Leader, Follower, OtherFollower, Followers, Minority, Majority}, role)
+	return slices.Contains([]string{Leader, Follower, OtherFollower, Followers, Minority, LeaderMinority, Majority}, role)
 }
 
 // A roster assigns the roles at one moment.
@@ -145,6 +147,14 @@ type roster struct {
 	followers []int // the other members, with those that run before those that do not
 	nominee   int
 	turn      int // the number of earlier repetitions of the step
+}
+
+// ranked returns all members, with the leader first.
+func (r *roster) ranked() []int {
+	if r.leader == NoMember {
+		return r.order
+	}
+	return append([]int{r.leader}, r.followers...)
 }
 
 // group returns the sorted members that the words select, or nil if a role is vacant.
@@ -180,8 +190,10 @@ func (r *roster) members(word string) []int {
 		return r.followers
 	case Minority:
 		return r.followers[:(size-1)/2]
+	case LeaderMinority:
+		return r.ranked()[:(size-1)/2]
 	case Majority:
-		return append([]int{r.leader}, r.followers[:size/2]...)
+		return r.ranked()[:size/2+1]
 	case All:
 		return r.order
 	case Each:
@@ -206,7 +218,16 @@ func (r *roster) links(f Fault, s selection) []Link {
 		return nil
 	}
 
+	// The shapes arrange the members outside the target in a line.
+	line := slices.DeleteFunc(slices.Clone(r.ranked()), func(m int) bool { return slices.Contains(from, m) })
+	if f == Chain || f == Ring {
+		line = slices.Insert(line, min(1, len(line)), from...)
+	}
+
 	selects := func(a, b int) bool {
+		i, j := slices.Index(line, a), slices.Index(line, b)
+		distance := max(i-j, j-i)
+		half := (len(line) + 1) / 2
 		fromA := slices.Contains(from, a)
 		fromB := slices.Contains(from, b)
 		switch {
@@ -214,6 +235,13 @@ func (r *roster) links(f Fault, s selection) []Link {
 			return fromA != fromB
 		case f == Hub:
 			return !fromA && !fromB
+		case f == Bridge:
+			return !fromA && !fromB && (i < half) != (j < half)
+		case f == Chain:
+			return distance > 1
+		case f == Ring:
+			// A member reaches just enough neighbors on either side for a majority.
+			return min(distance, len(line)-distance) > (len(line)/2+1)/2
 		case s.to == nil:
 			return fromA || fromB
 		}
