@@ -123,7 +123,7 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 		return e, context.Cause(ctx)
 	}
 	if hasLogs := e.Test.Existing == nil; hasLogs {
-		findings := checkFindings(dir, e.Test.Schedule)
+		findings := checkFindings(dir, e.Test)
 		e.Results.Checkers = append(e.Results.Checkers, findings)
 		e.Results.Verdict = max(e.Results.Verdict, findings.Verdict)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -92,11 +93,9 @@ func (e *Existing) args() string {
 
 // An existingRun holds the state of a running test of an existing cluster.
 type existingRun struct {
-	recorder
-	test    *Test
-	cluster *existing.Cluster
-	control *existing.Control // nil if the test has no faults
-	clients []workload.Client
+	disturber // has no scene if the test has no faults
+	cluster   *existing.Cluster
+	clients   []workload.Client
 }
 
 // RunExisting runs the test in dir against c, and writes its history and its log there. The argument control
@@ -105,7 +104,11 @@ type existingRun struct {
 func RunExisting(
 	ctx context.Context, dir string, c *existing.Cluster, control *existing.Control, out io.Writer,
 ) (err error) {
-	r := &existingRun{cluster: c, control: control}
+	r := &existingRun{cluster: c}
+	r.disturber = disturber{recorder: new(recorder), leader: r.awaitLeader, inspect: func() {}}
+	if control != nil {
+		r.scene = nemesis.ExistingScene(c, control)
+	}
 	for _, m := range c.Members {
 		r.clients = append(r.clients, workload.Client{Client: m.Client, Member: m.Name})
 	}
@@ -140,7 +143,7 @@ func (r *existingRun) run(ctx context.Context, firstRevision int64) {
 	load.FirstRevision = firstRevision
 
 	fmt.Fprintf(r.log, "The clients write below %s for %v.\n", r.cluster.Prefix, r.test.TimeLimit)
-	if r.control == nil {
+	if r.scene == nil {
 		fmt.Fprintln(r.log, "You can inject faults now. Repair them before the end.")
 	}
 

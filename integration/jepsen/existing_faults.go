@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/existing"
@@ -17,13 +18,20 @@ import (
 
 // NemesesWith returns the nemeses that can run on an existing cluster with the given commands.
 func NemesesWith(commands *existing.Commands) []string {
-	return slices.DeleteFunc(Nemeses(), func(name string) bool { return commands.Require(name, commandOf(name)) != nil })
+	return slices.DeleteFunc(Nemeses(), func(name string) bool {
+		_, err := commandsOf(name, commands)
+		return err != nil
+	})
 }
 
-// commandOf returns the fault whose commands a known nemesis runs, which is the same for all its targets.
-func commandOf(name string) timeline.Fault {
-	i := slices.IndexFunc(faultKinds, func(k faultKind) bool { return k.nemesis == name })
-	return faultKinds[i].Command
+// commandsOf returns the faults whose commands a nemesis runs, which are the same for all its targets.
+func commandsOf(name string, commands *existing.Commands) ([]timeline.Fault, error) {
+	k := kindsOf(name)[0]
+	if k.traits&timed != 0 {
+		return nil, fmt.Errorf("the nemesis %s is not allowed on an existing cluster, "+
+			"because commands could not keep its timing", name)
+	}
+	return nemesis.CommandsFor("the nemesis "+name, k.Timeline(k.Members), commands)
 }
 
 // FaultPlan describes the faults of a valid test of an existing cluster. Its error names those that the
@@ -35,17 +43,20 @@ func (t *Test) FaultPlan(commands *existing.Commands) (plan existing.FaultPlan, 
 			plan.Longest = max(plan.Longest, cmp.Or(step.For, t.TimeLimit-step.At))
 			plan.Targets = append(plan.Targets, step.Name())
 		}
-		plan.Faults, err = nemesis.CommandsFor(t.Scenario.Timeline, commands)
+		plan.Faults, err = nemesis.CommandsFor("", t.Scenario.Timeline, commands)
 		return plan, err
 	}
 
 	for _, f := range t.Schedule {
-		plan.Longest = max(plan.Longest, f.For)
+		for _, step := range f.kind().Timeline(t.Members) {
+			plan.Longest = max(plan.Longest, f.For+step.At+time.Duration(step.Count)*step.Every)
+		}
 		plan.Targets = append(plan.Targets, f.Name())
 	}
 	for _, name := range t.Nemeses {
-		plan.Faults = append(plan.Faults, commandOf(name))
-		err = errors.Join(err, commands.Require("the nemesis "+name, commandOf(name)))
+		faults, missing := commandsOf(name, commands)
+		plan.Faults = append(plan.Faults, faults...)
+		err = errors.Join(err, missing)
 	}
 	return plan, err
 }
@@ -67,14 +78,18 @@ func countUnchecked(faults []Outcome) int {
 // fails, because the next one could then cost the cluster its quorum for long.
 func (r *existingRun) disturb(ctx context.Context) error {
 	if r.test.Scenario != nil {
-		return r.play(ctx)
+		err := r.play(ctx)
+		if err == nil {
+			r.awaitRecovery(ctx, "")
+		}
+		return err
 	}
 
 	for i, f := range r.test.Schedule {
 		if !load.Sleep(ctx, f.At-r.history.Now()) {
 			return nil
 		}
-		if !r.inject(ctx, &f, i+1) {
+		if !r.inject(ctx, &f, i+1) || !r.awaitRecovery(ctx, f.Name()) {
 			return fmt.Errorf("%s has failed", f.Name())
 		}
 	}
@@ -82,55 +97,9 @@ func (r *existingRun) disturb(ctx context.Context) error {
 	return nil
 }
 
-// inject injects the fault with the given number, and heals it. It reports whether both have succeeded and the
-// cluster has recovered.
-func (r *existingRun) inject(ctx context.Context, f *Fault, number int) bool {
-	injection := new(nemesis.Injection)
-	started := r.record(opStart, f.Name(), func(v *history.Value) error {
-		now, err := r.cluster.AwaitStable(ctx, 0)
-		if err != nil {
-			return err
-		}
-
-		scene := nemesis.ExistingScene(r.cluster, r.control, f.order(now.Leader))
-		scene.Seed = r.test.faultSeed(number)
-		injection, err = f.kind().Inject(ctx, scene)
-		v.Term = now.Term
-		v.Observed = injection.Observed
-		return err
-	})
-	if started {
-		load.Sleep(ctx, f.For)
-	}
-
-	healed := r.record(opHeal, f.Name(), func(v *history.Value) (err error) {
-		v.Observed, err = injection.Heal(ctx)
-		return err
-	})
-	return started && healed && r.awaitRecovery(ctx, f.Name())
-}
-
-func (r *existingRun) play(ctx context.Context) error {
-	var hosts []int
-	for i := range r.cluster.Members {
-		hosts = append(hosts, i)
-	}
-
-	numbers := map[*timeline.Injection]int{}
-	play := nemesis.Play{
-		Scene:       nemesis.ExistingScene(r.cluster, r.control, hosts),
-		Timeline:    r.test.Scenario.Timeline,
-		FirstLeader: r.test.Scenario.FirstLeader,
-		Duration:    r.test.TimeLimit,
-		Seed:        r.test.Seed,
-		Report:      func(e nemesis.Event) { r.recordStage(e, numbers) },
-	}
-	if _, err := play.Run(ctx); err != nil {
-		return err
-	}
-
-	r.awaitRecovery(ctx, "")
-	return nil
+func (r *existingRun) awaitLeader(ctx context.Context) (host int, term uint64, err error) {
+	now, err := r.cluster.AwaitStable(ctx, 0)
+	return now.Leader, now.Term, err
 }
 
 // awaitRecovery reports whether every member serves reads again after a fault has been healed.

@@ -75,7 +75,7 @@ func TestFaultWithoutEffectMakesVerdictUnknown(t *testing.T) {
 	// Nothing shows whether a single link is cut, and the results must say so.
 	out = o.jepsen(0, args+o.scenarioFlag("1s", "fault: cut, target: m1->m2"), nil)
 	wantText(t, out, "targets are: cut m1->m2.")
-	wantText(t, out, "m1→m2, but its effect was not checked", "effect of 1 was not checked")
+	wantText(t, out, "m1->m2, but its effect was not checked", "effect of 1 was not checked")
 }
 
 func TestCommandsThatActOnAnotherMemberAreRefused(t *testing.T) {

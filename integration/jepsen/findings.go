@@ -3,6 +3,7 @@ package jepsen
 import (
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // restoredLine matches what a member logs when it starts from a restored snapshot, and captures its ID.
@@ -22,8 +24,8 @@ var rolledBackLine = regexp.MustCompile(`member ([0-9a-f]+) was rolled back`)
 
 // checkFindings verifies that no member of the test in dir has reported a faulty member. No nemesis
 // damages data or lies, but a member that is restored from a snapshot does diverge. Only such a member
-// is rolled back, and one for each fault in the schedule that restores a directory.
-func checkFindings(dir string, schedule []Fault) workload.Result {
+// is rolled back, and one for each directory that the test restores.
+func checkFindings(dir string, t *Test) workload.Result {
 	c := workload.Result{Checker: "findings"}
 	logs, _ := filepath.Glob(filepath.Join(dir, "*", logFile)) // The pattern is valid.
 
@@ -58,7 +60,7 @@ func checkFindings(dir string, schedule []Fault) workload.Result {
 	for _, id := range restored {
 		delete(rolledBack, id)
 	}
-	if want := countRestoredDirectories(schedule); len(rolledBack) > want {
+	if want := t.restoredDirectories(); len(rolledBack) > want {
 		c.AddAnomaly("false-rollback", nil, "the members %v were reported as rolled back, but %d directories were restored",
 			slices.Sorted(maps.Keys(rolledBack)), want)
 	}
@@ -67,11 +69,16 @@ func checkFindings(dir string, schedule []Fault) workload.Result {
 	return c
 }
 
-func countRestoredDirectories(schedule []Fault) (n int) {
-	for _, f := range schedule {
-		if f.Name() == "restore directory" {
+// restoredDirectories returns how many directories the test restores at most.
+func (t *Test) restoredDirectories() (n int) {
+	for _, f := range t.Schedule {
+		if f.kind().Timeline(t.Members).Has(timeline.RestoreDirectory) {
 			n++
 		}
+	}
+	if t.Scenario != nil && t.Scenario.Timeline.Has(timeline.RestoreDirectory) {
+		// A step may strike any number of members.
+		return math.MaxInt
 	}
 	return n
 }

@@ -37,14 +37,14 @@ func TestReportOfFaultyMemberFailsTheTest(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if got := checkFindings(dir, nil); (got.Verdict == workload.Invalid) != wantInvalid {
+		if got := checkFindings(dir, new(Test)); (got.Verdict == workload.Invalid) != wantInvalid {
 			t.Errorf("the log %q has the verdict %v", log, got.Verdict)
 		}
 
 		// A restored directory explains the rollback of one member, and nothing else.
 		wantInvalid = wantInvalid && !strings.Contains(log, "rolled back")
 		schedule := []Fault{{Nemesis: "restore", Target: "directory"}}
-		if got := checkFindings(dir, schedule); (got.Verdict == workload.Invalid) != wantInvalid {
+		if got := checkFindings(dir, &Test{Schedule: schedule}); (got.Verdict == workload.Invalid) != wantInvalid {
 			t.Errorf("after a restored directory, the log %q has the verdict %v", log, got.Verdict)
 		}
 	}

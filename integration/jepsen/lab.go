@@ -26,11 +26,9 @@ const (
 // the client method.
 type lab struct {
 	*site.Site
-	test         *Test
-	dir          string            // the test's directory in the store
-	faultCount   int               // number of faults injected so far
-	expectedDown []*cluster.Member // members that the current fault has stopped on purpose
-	roaming      *clientv3.Client  // knows all members; nil unless the flags need it
+	test    *Test
+	dir     string           // the test's directory in the store
+	roaming *clientv3.Client // knows all members; nil unless the flags need it
 }
 
 // open starts the cluster in the directory tmp. The caller must call close even if open fails.
@@ -109,15 +107,6 @@ func (l *lab) clients() (all []workload.Client) {
 		all = append(all, ClientOf(h))
 	}
 	return all
-}
-
-// replace removes the member of a host from the cluster, and adds a new member on that host.
-func (l *lab) replace(ctx context.Context, i int) error {
-	if err := l.Remove(ctx, l.Hosts[i]); err != nil {
-		return err
-	}
-	defer l.updateRoaming()
-	return l.Add(ctx, l.Hosts[i])
 }
 
 // updateRoaming tells the roaming client of the members that have been replaced.

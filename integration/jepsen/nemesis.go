@@ -1,21 +1,45 @@
 package jepsen
 
 import (
+	"context"
+	"slices"
 	"strings"
 
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
-// A faultKind is a fault of the catalog that a schedule can contain.
+// A faultKind is a preset that a schedule can contain.
 type faultKind struct {
-	nemesis.Fault
-	nemesis, target string // the two words of the fault's name
-	traits          traits
+	presets.Preset
+	// The preset's name consists of these two. The target is empty unless the nemesis is one of Nemeses.
+	nemesis string
+	target  string
+	traits  traits
 }
 
 func kindOf(name string, traits traits) faultKind {
-	action, target, _ := strings.Cut(name, " ")
-	return faultKind{Fault: nemesis.Named(name), nemesis: action, target: target, traits: traits}
+	nemesis, target, _ := strings.Cut(name, " ")
+	preset := presets.Named(strings.ReplaceAll(name, " ", "-"))
+	return faultKind{Preset: preset, nemesis: nemesis, target: target, traits: traits}
+}
+
+// kindsOf returns the faults of a nemesis, which is one of Nemeses or else the name of a single preset.
+func kindsOf(name string) []faultKind {
+	kinds := slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool { return k.nemesis != name })
+	if len(kinds) > 0 {
+		return kinds
+	}
+
+	// A preset that belongs to no nemesis gets the traits that assume the least.
+	k := kindOf(name, hitsLeader|hitsMajority)
+	if i := slices.IndexFunc(faultKinds, func(other faultKind) bool { return other.Name == k.Name }); i >= 0 {
+		k.traits = faultKinds[i].traits &^ runsFirst
+	}
+	return []faultKind{k}
 }
 
 // traits are the properties of a faultKind that the planner and the checkers need to know.
@@ -36,10 +60,11 @@ const (
 	hitsMajority
 	// brief marks a fault that lasts for at most briefDuration.
 	brief
+	// timed marks a fault whose timing a user's commands could not keep.
+	timed
 )
 
-// faultKinds selects the faults that a test can inject. They are explained in
-// docs/research/jepsen.md.
+// faultKinds holds the faults of the nemeses. They are explained in docs/research/jepsen.md.
 var faultKinds = []faultKind{
 	kindOf("kill leader", hitsLeader),
 	kindOf("kill follower", 0),
@@ -48,7 +73,7 @@ var faultKinds = []faultKind{
 	kindOf("pause leader", hitsLeader),
 	kindOf("pause follower", 0),
 	kindOf("pause majority", hitsLeader|hitsMajority),
-	kindOf("short-pause leader", hitsLeader|brief),
+	kindOf("short-pause leader", hitsLeader|brief|timed),
 	kindOf("partition leader", hitsLeader),
 	kindOf("partition followers", 0),
 	kindOf("partition leader-minority", hitsLeader),
@@ -75,13 +100,79 @@ var faultKinds = []faultKind{
 	kindOf("defragment follower", 0),
 	kindOf("restore snapshot", runsFirst),
 	kindOf("restore directory", 0),
-	kindOf("restart peer-down", 0),
+	kindOf("restart peer-down", timed),
 }
 
-// scene describes the cluster for the fault f, given the host of the current leader.
-func (l *lab) scene(leaderHost int, f *Fault) *nemesis.Scene {
-	s := nemesis.NewScene(l.Site, f.order(leaderHost)...)
-	s.Duration = f.For
-	s.Seed = l.test.faultSeed(l.faultCount)
-	return s
+// A disturber injects the faults of a test into a local or an existing cluster, and records them.
+type disturber struct {
+	*recorder
+	test  *Test
+	scene *nemesis.Scene
+	// leader waits for a leader, and returns its host and its term.
+	leader func(context.Context) (host int, term uint64, err error)
+	// inspect is called before a fault can hide the crash of a member.
+	inspect func()
+}
+
+// inject injects the fault with the given number, which starts at 1, and heals it. It reports whether both have
+// succeeded.
+func (d *disturber) inject(ctx context.Context, f *Fault, number int) bool {
+	var injection *nemesis.Injection
+	started := d.record(opStart, f.Name(), func(v *history.Value) error {
+		leader, term, err := d.leader(ctx)
+		if err != nil {
+			return err
+		}
+
+		seed := d.test.Seed<<32 + uint64(number)
+		injection, err = d.scene.Inject(ctx, f.kind().Timeline(d.test.Members), f.order(leader), seed)
+		v.Term = term
+		v.Observed = injection.Observed
+		return err
+	})
+	if started {
+		load.Sleep(ctx, f.For)
+	}
+
+	d.inspect()
+	healed := d.record(opHeal, f.Name(), func(v *history.Value) (err error) {
+		v.Observed, err = injection.Heal()
+		return err
+	})
+	return started && healed
+}
+
+// stageOps holds the operations that stand for the stages of an injection.
+var stageOps = map[nemesis.Stage]string{nemesis.Beginning: opStart, nemesis.TookEffect: opEffect, nemesis.Ended: opHeal}
+
+// play plays the timeline of the test's scenario. Injections overlap, whereas the operations of a process must not.
+// Each stage is therefore an operation without a duration, whose key is the injection's number.
+func (d *disturber) play(ctx context.Context) error {
+	numbers := map[*timeline.Injection]int{}
+	report := func(e nemesis.Event) {
+		d.inspect()
+		name, ok := stageOps[e.Stage]
+		if !ok {
+			return
+		}
+		if e.Stage == nemesis.Beginning {
+			numbers[e.Injection] = len(numbers) + 1
+		}
+
+		value := history.Value{Key: numbers[e.Injection], Fault: e.Injection.Name(), Term: e.Term}
+		d.recordValue(name, value, func(v *history.Value) error {
+			v.Observed = e.Observed
+			return e.Err
+		})
+	}
+
+	_, err := nemesis.Play{
+		Scene:       d.scene,
+		Timeline:    d.test.Scenario.Timeline,
+		FirstLeader: d.test.Scenario.FirstLeader,
+		Duration:    d.test.TimeLimit,
+		Seed:        d.test.Seed,
+		Report:      report,
+	}.Run(ctx)
+	return err
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -44,7 +43,8 @@ const (
 // A run holds the state of a running test.
 type run struct {
 	lab
-	recorder
+	faults disturber
+	*recorder
 	load *workload.Load
 }
 
@@ -62,7 +62,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if err != nil {
 		return err
 	}
-	r := &run{lab: lab{dir: dir}, recorder: recorder{log: log}}
+	r := &run{lab: lab{dir: dir}, recorder: &recorder{log: log}}
 	if r.test, err = ReadTest(dir); err != nil {
 		return err
 	}
@@ -82,10 +82,16 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if err := retry(ctx, recoverTimeout, r.readFromAll); err != nil { // Wait until all clients are connected.
 		return err
 	}
-	if err := r.moveToFirstLeader(ctx); err != nil {
+	r.faults = disturber{
+		recorder: r.recorder,
+		test:     r.test,
+		scene:    nemesis.NewScene(r.Site),
+		leader:   r.leader,
+		inspect:  r.recordCrashes,
+	}
+	if err := r.warmUp(ctx); err != nil {
 		return err
 	}
-	r.warmUp(ctx)
 	if r.test.checksOrder() {
 		finish := r.watchOrder(ctx)
 		defer func() { err = errors.Join(err, finish()) }()
@@ -108,25 +114,38 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	return errors.Join(r.history.Err(), ctx.Err())
 }
 
-func (r *run) warmUp(ctx context.Context) {
+func (r *run) warmUp(ctx context.Context) error {
 	duration := min(r.test.Interval, maxWarmUp)
 	if s := r.test.Scenario; s != nil {
+		// This anticipates the transfer of nemesis.Play, so that it does not disturb the clients.
+		if err := r.faults.scene.MoveLeader(ctx, s.FirstLeader); err != nil {
+			return err
+		}
 		r.SetLoss(s.Loss)
 		duration = s.WarmUp
 	}
 	load.Sleep(ctx, duration)
+	return nil
+}
+
+// play plays the scenario's timeline, and lets the cluster recover on links that lose no packets.
+func (r *run) play(ctx context.Context) {
+	err := r.faults.play(ctx)
+	r.record(opFinish, "", func(*history.Value) error { return err })
+
+	r.SetLoss(0)
+	r.awaitRecovery(ctx, "")
 }
 
 // runSchedule injects the faults of the schedule in order. It returns false as soon as the cluster
 // fails to recover or ctx is done.
 func (r *run) runSchedule(ctx context.Context) bool {
-	for _, f := range r.test.Schedule {
+	for i, f := range r.test.Schedule {
 		if !load.Sleep(ctx, f.At-r.history.Now()) {
 			return false
 		}
-		r.faultCount++
 		r.recordCrashes()
-		if !r.inject(ctx, &f) || !r.compare(ctx, f.Name()) {
+		if !r.inject(ctx, &f, i+1) || !r.compare(ctx, f.Name()) {
 			return false
 		}
 	}
@@ -134,35 +153,15 @@ func (r *run) runSchedule(ctx context.Context) bool {
 }
 
 // inject injects one fault and heals it. It reports whether the cluster has recovered.
-func (r *run) inject(ctx context.Context, f *Fault) bool {
+func (r *run) inject(ctx context.Context, f *Fault, number int) bool {
 	if r.test.Availability {
-		if cohort, err := r.startCohort(ctx); err != nil {
+		if cohort, err := r.startCohort(ctx, number); err != nil {
 			fmt.Fprintf(r.log, "%7.1f s  availability is not measured: %v\n", r.history.Now().Seconds(), err)
 		} else {
 			defer cohort.Finish(ctx)
 		}
 	}
-	var injection *nemesis.Injection
-	r.record(opStart, f.Name(), func(v *history.Value) error {
-		leaderHost, term, err := r.leader(ctx)
-		if err != nil {
-			return err
-		}
-
-		injection, err = f.kind().Inject(ctx, r.scene(leaderHost, f))
-		v.Term = term
-		v.Observed = injection.Observed
-		return err
-	})
-	if injection != nil {
-		r.expectedDown = injection.Down
-		load.Sleep(ctx, f.For)
-		r.recordCrashes()
-		r.record(opHeal, f.Name(), func(v *history.Value) (err error) {
-			v.Observed, err = injection.Heal(ctx)
-			return err
-		})
-	}
+	r.faults.inject(ctx, f, number)
 	return r.awaitRecovery(ctx, f.Name())
 }
 
@@ -171,7 +170,6 @@ func (r *run) awaitRecovery(ctx context.Context, fault string) bool {
 	if ctx.Err() != nil {
 		return false // A member that the fault has stopped may still be down, which is no crash.
 	}
-	r.expectedDown = nil
 	r.updateRoaming()
 	r.recordCrashes()
 	return r.record(opRead, fault, func(v *history.Value) (err error) {
@@ -184,8 +182,8 @@ func (r *run) awaitRecovery(ctx context.Context, fault string) bool {
 }
 
 // startCohort starts the group of clients that measures availability during the next fault.
-func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err error) {
-	cfg := workload.CohortConfig{Number: r.faultCount, User: authUser, Password: authPassword, SessionTTL: r.test.sessionTTL()}
+func (r *run) startCohort(ctx context.Context, number int) (cohort *workload.Cohort, err error) {
+	cfg := workload.CohortConfig{Number: number, User: authUser, Password: authPassword, SessionTTL: r.test.sessionTTL()}
 	for _, m := range r.Members() {
 		cfg.Endpoints = append(cfg.Endpoints, workload.Endpoint{Member: m.Name, URL: m.ClientURL})
 	}
@@ -214,7 +212,8 @@ func (r *run) compare(ctx context.Context, fault string) bool {
 	}
 	return r.record(opHeal, fault, func(v *history.Value) error {
 		v.Observed = digests[diverged[0]].Member + " has diverged, and was replaced"
-		return r.replace(ctx, diverged[0])
+		defer r.updateRoaming()
+		return r.Replace(ctx, r.Hosts[diverged[0]])
 	})
 }
 
@@ -263,10 +262,7 @@ func (r *run) readFromAll(ctx context.Context) error {
 
 // recordCrashes records every member that has exited unexpectedly, and restarts it.
 func (r *run) recordCrashes() {
-	for _, m := range r.Members() {
-		if m.Pid() != 0 || slices.Contains(r.expectedDown, m) {
-			continue
-		}
+	for _, m := range r.faults.scene.Crashed() {
 		op := history.Op{Process: history.Nemesis, F: opCrash, Member: m.Name}
 		r.history.Do(&op, func() history.Type {
 			if err := m.Start(); err != nil {

@@ -1,13 +1,17 @@
 package jepsen
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 // longIntervals is the extra duration of a long-lasting fault, in multiples of Test.Interval.
@@ -31,7 +35,7 @@ type Fault struct {
 }
 
 // Name returns the nemesis and the target, such as "kill leader".
-func (f *Fault) Name() string { return f.Nemesis + " " + f.Target }
+func (f *Fault) Name() string { return strings.TrimSpace(f.Nemesis + " " + f.Target) }
 
 // order returns all hosts in the order in which the fault targets them: the leader's host first, and
 // then the hosts of the followers.
@@ -44,9 +48,6 @@ func (f *Fault) order(leaderHost int) []int {
 	return order
 }
 
-// faultSeed returns the seed of the fault with the given number, which starts at 1.
-func (t *Test) faultSeed(number int) uint64 { return t.Seed<<32 + uint64(number) }
-
 func (f *Fault) validFor(t *Test) bool {
 	places := slices.Sorted(slices.Values(f.Followers))
 	for i, place := range places {
@@ -58,9 +59,9 @@ func (f *Fault) validFor(t *Test) bool {
 }
 
 func (f *Fault) kind() *faultKind {
-	for i, k := range faultKinds {
-		if k.nemesis == f.Nemesis && k.target == f.Target {
-			return &faultKinds[i]
+	for _, k := range kindsOf(f.Nemesis) {
+		if k.target == f.Target {
+			return &k
 		}
 	}
 	return nil
@@ -94,12 +95,31 @@ func (d *deck) deal(rng *rand.Rand) (card string) {
 // In a cluster that may have other users, they spare a majority.
 func (t *Test) kinds() []faultKind {
 	isShared := t.Existing != nil && t.Existing.Shared
-	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
-		if isShared && k.traits&hitsMajority != 0 {
-			return true
-		}
-		return !slices.Contains(t.Nemeses, k.nemesis) || t.Members < k.MinMembers
+	var all []faultKind
+	for _, name := range t.Nemeses {
+		all = append(all, kindsOf(name)...)
+	}
+	return slices.DeleteFunc(all, func(k faultKind) bool {
+		return max(t.Members, minMembers) < k.Members || (isShared && k.traits&hitsMajority != 0)
 	})
+}
+
+// validateNemesis returns an error unless the test can inject a fault of the nemesis.
+func (t *Test) validateNemesis(name string) error {
+	k := kindsOf(name)[0]
+	switch {
+	case name == "clock":
+		return errors.New("--nemesis=clock is not supported, because members on one machine share a clock: " +
+			"use raftdv-lab sim for clocks that drift and jump")
+	case presets.Named(name).Name == "" || k.Name == presets.None:
+		return fmt.Errorf("--nemesis=%s is unknown: use all or none alone, any of %s, or another of the presets %s",
+			name, strings.Join(Nemeses(), ", "), strings.Join(presets.Names(), ", "))
+	case t.Members < minMembers || slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.nemesis == name }):
+		return nemesis.CheckPlayable(k.Timeline(t.Members))
+	case t.Members < k.Members:
+		return fmt.Errorf("--nemesis=%s needs %d or more members", name, k.Members)
+	}
+	return fmt.Errorf("--nemesis=%s may cost the cluster its quorum: omit --shared, or use --scenario", name)
 }
 
 // has reports whether any fault that the test can inject has the given trait.
@@ -107,15 +127,24 @@ func (t *Test) has(trait traits) bool {
 	return slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.traits&trait != 0 })
 }
 
-// needs returns the equipment for the faults that the test can inject.
-func (t *Test) needs() (all site.Equipment) {
+// steps returns all steps that the test can play.
+func (t *Test) steps() (all timeline.Timeline) {
 	if t.Scenario != nil {
-		return t.Scenario.needs()
+		return t.Scenario.Timeline
 	}
 	for _, k := range t.kinds() {
-		all |= k.Needs
+		all = append(all, k.Timeline(t.Members)...)
 	}
 	return all
+}
+
+// needs returns the equipment for the test's faults and links.
+func (t *Test) needs() site.Equipment {
+	needs := nemesis.Needs(t.steps())
+	if s := t.Scenario; s != nil && (s.RTT > 0 || s.Loss > 0 || len(s.Distances) > 0) {
+		needs |= site.EmulatedLinks
+	}
+	return needs
 }
 
 // intervals returns the time that the schedule reserves for a fault and the pause after it, in
@@ -132,10 +161,8 @@ func (k *faultKind) intervals() int {
 func IntervalsPerRound(nemeses []string) (intervals int) {
 	for _, name := range nemeses {
 		longest := 0
-		for _, k := range faultKinds {
-			if k.nemesis == name {
-				longest = max(longest, k.intervals())
-			}
+		for _, k := range kindsOf(name) {
+			longest = max(longest, k.intervals())
 		}
 		intervals += longest
 	}

@@ -1,41 +1,37 @@
 package jepsen
 
 import (
+	"errors"
 	"math/bits"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/integration/rig/netns"
-	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 // sparesMajority reports whether some majority keeps running throughout a fault, with all links among it intact.
-func sparesMajority(f nemesis.Fault, members int) bool {
-	scene := new(nemesis.Scene)
-	for i := range members {
-		scene.Hosts = append(scene.Hosts, nemesis.Host{Host: &site.Host{Index: i}})
-	}
+func sparesMajority(k *faultKind, members int) bool {
+	const length = time.Minute
+	player := timeline.NewPlayer(timeline.Config{Timeline: k.Timeline(members), Members: members, Duration: length})
 
 	// A victim counts as a cut of the link to itself.
-	var cut []netns.Link
-	for _, victim := range f.Victims(scene) {
-		cut = append(cut, netns.Link{From: victim.Index, To: victim.Index})
-	}
-	if f.Steps != nil {
-		remaining := 2 * members // of a sequence that may be endless
-		for step := range f.Steps(scene) {
-			cut = append(cut, step.Cut...)
-			remaining--
-			if remaining == 0 {
-				break
+	var cut []timeline.Link
+	for now := player.Deadline(); now < length; now = player.Deadline() {
+		for _, a := range player.Advance(now, 0) {
+			cut = append(cut, a.Links...)
+			for _, victim := range a.Members {
+				cut = append(cut, timeline.Link{From: victim, To: victim})
 			}
 		}
 	}
 
 	for set := range uint(1) << members {
-		isInside := func(l netns.Link) bool { return set&(1<<l.From) != 0 && set&(1<<l.To) != 0 }
+		isInside := func(l timeline.Link) bool { return set&(1<<l.From) != 0 && set&(1<<l.To) != 0 }
 		if bits.OnesCount(set) > members/2 && !slices.ContainsFunc(cut, isInside) {
 			return true
 		}
@@ -52,11 +48,10 @@ func TestAllNemesesIncludeAPauseThatStockEtcdTolerates(t *testing.T) {
 }
 
 func TestNemesesSpareMajorityOfSharedCluster(t *testing.T) {
-	var allowed []string
-	for _, name := range Nemeses() {
-		if commandOf(name) != "" {
-			allowed = append(allowed, name)
-		}
+	scripts := map[timeline.Fault]existing.Scripts{timeline.Kill: {}, timeline.Pause: {}, timeline.Cut: {}}
+	allowed := NemesesWith(&existing.Commands{Faults: scripts})
+	if got, want := strings.Join(allowed, " "), "kill pause partition one-way bridge flap"; got != want {
+		t.Errorf("an existing cluster allows %s, want %s", got, want)
 	}
 
 	for members := minMembers; members <= maxMembers; members++ {
@@ -71,7 +66,7 @@ func TestNemesesSpareMajorityOfSharedCluster(t *testing.T) {
 			var harmful []string
 			var healed time.Duration
 			for _, f := range test.Schedule {
-				if f.At < healed || !sparesMajority(f.kind().Fault, members) {
+				if f.At < healed || !sparesMajority(f.kind(), members) {
 					harmful = append(harmful, f.Name())
 				}
 				healed = f.At + f.For
@@ -81,4 +76,41 @@ func TestNemesesSpareMajorityOfSharedCluster(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestNemesisBeginsWithThePresetOfItsName(t *testing.T) {
+	for _, k := range faultKinds {
+		if k.Name == "" {
+			t.Errorf("%s %s has no preset", k.nemesis, k.target)
+		}
+	}
+	for _, name := range Nemeses() {
+		// The preset slow-disk is milder, because scenario files depend on it.
+		if got, want := kindsOf(name)[0].Name, presets.Named(name).Name; got != want && name != "slow-disk" {
+			t.Errorf("the nemesis %s begins with %s, but elsewhere the name means %s", name, got, want)
+		}
+	}
+}
+
+func TestEveryPresetIsANemesisOrIsRefusedByName(t *testing.T) {
+	for _, name := range presets.Names() {
+		test := planned(t, 5, 1)
+		test.Nemeses = []string{name}
+		steps := presets.Named(name).Timeline(5)
+
+		want := nemesis.CheckPlayable(steps)
+		if len(steps) == 0 {
+			want = errors.New("--nemesis=" + name)
+		}
+		if want != nil {
+			wantError(t, test.Validate(), want.Error())
+		} else if err := errors.Join(test.Plan(), test.Validate()); err != nil || len(test.Schedule) == 0 {
+			t.Errorf("%s has the schedule %v and the error %v", name, test.Schedule, err)
+		}
+	}
+
+	shared := planned(t, 3, 1)
+	shared.Existing = &Existing{Shared: true, Faults: "file"}
+	shared.Nemeses = []string{"kill-all"}
+	wantError(t, shared.Validate(), "kill-all may cost the cluster its quorum")
 }

@@ -79,13 +79,13 @@ func (t *table) flagRows() {
 // for each kind of fault. The first row holds the headings.
 func CompareAvailability(entries []Entry) (rows [][]string) {
 	t := newTable("failed requests / lost sessions / new terms", entries)
-	for _, k := range faultKinds {
-		t.row(k.Name, func(all []*Results) string {
+	for _, name := range t.faultNames() {
+		t.row(name, func(all []*Results) string {
 			var sum Availability
 			faults := 0
 			for _, r := range all {
 				for _, f := range r.Faults {
-					if f.Fault == k.Name && f.measured() {
+					if f.Fault == name && f.measured() {
 						sum.add(f.Availability)
 						faults++
 					}
@@ -183,16 +183,19 @@ func CellFlags(entries []Entry) [][]string {
 func (t *table) faultNames() []string {
 	var names []string
 	for _, k := range faultKinds {
-		names = append(names, k.Name)
+		names = append(names, k.nemesis+" "+k.target)
 	}
 
 	for _, test := range t.tests {
-		if test.Scenario == nil {
-			continue
+		candidates := test.Nemeses
+		if test.Scenario != nil {
+			for _, step := range test.Scenario.Timeline {
+				candidates = append(candidates, step.Name())
+			}
 		}
-		for _, step := range test.Scenario.Timeline {
-			if !slices.Contains(names, step.Name()) {
-				names = append(names, step.Name())
+		for _, name := range candidates {
+			if !slices.Contains(names, name) {
+				names = append(names, name)
 			}
 		}
 	}

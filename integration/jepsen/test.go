@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
@@ -98,7 +99,7 @@ func (t *Test) Transports() []string {
 }
 
 func (t *Test) swaps() bool {
-	return slices.Contains(t.Nemeses, "swap") || t.needs().Has(site.OtherServer)
+	return t.steps().Has(timeline.Swap)
 }
 
 // Validate returns an error that lists every invalid setting by the name of its flag.
@@ -111,10 +112,7 @@ func (t *Test) Validate() error {
 	}
 	among := func(flag string, all []string, names ...string) {
 		for i, name := range names {
-			add(name == "clock" &&
-				flag == "nemesis", "--nemesis=clock is not supported, because members on one machine share a clock: use raftdv-lab sim for clocks that drift and jump")
-			add(!slices.Contains(all, name) && (name != "clock" || flag != "nemesis"),
-				"--%s=%s is unknown: valid values are %s", flag, name, strings.Join(all, ", "))
+			add(!slices.Contains(all, name), "--%s=%s is unknown: valid values are %s", flag, name, strings.Join(all, ", "))
 			add(slices.Contains(names[:i], name), "--%s=%s: specify each value only once", flag, name)
 		}
 	}
@@ -122,7 +120,12 @@ func (t *Test) Validate() error {
 		among("transport", []string{DV, Stock}, t.Transport)
 	}
 	among("workload", workload.Names(), t.Workloads...)
-	among("nemesis", Nemeses(), t.Nemeses...)
+	among("nemesis", t.Nemeses, t.Nemeses...)
+	for _, name := range t.Nemeses {
+		errs = append(errs, t.validateNemesis(name))
+	}
+	add(t.Scenario == nil && t.needs().Has(site.FreezableDisks) && t.steps().Has(timeline.FullDisk),
+		"a frozen and a full disk need different disks: remove one from --nemesis")
 	add(len(t.Workloads) == 0, "--workload: specify one or more of %s", strings.Join(workload.Names(), ", "))
 	add(t.Concurrency < 1 || t.Concurrency > maxConcurrency, "invalid --concurrency of %d clients: use 1 to %d",
 		t.Concurrency, maxConcurrency)
@@ -160,10 +163,10 @@ func (t *Test) validateInterval() error {
 // Name returns the name of the test's directory in a store, such as dv-3_all_partition-kill.
 func (t *Test) Name() string {
 	some := func(names, all []string) string {
-		switch len(names) {
-		case 0:
+		switch {
+		case len(names) == 0:
 			return "none"
-		case len(all):
+		case slices.Equal(slices.Sorted(slices.Values(names)), slices.Sorted(slices.Values(all))):
 			return "all"
 		}
 		return strings.Join(names, "-")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/integration/storm/presets"
 	"github.com/raftdv/dv/internal/network/reach"
 )
 
@@ -69,7 +70,7 @@ var dimensions = []dimension{
 		name:         "fault",
 		defaultValue: "none",
 		about:        "preset whose steps are added to the timeline",
-		names:        presetNames,
+		names:        presets.Names,
 	},
 	{
 		name:         "skew",

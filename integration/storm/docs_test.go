@@ -3,11 +3,12 @@ package storm
 import (
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/integration/bench/clusterbench"
+	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/simulate"
 	"github.com/raftdv/dv/internal/dev/golden"
@@ -43,19 +44,37 @@ func listItem(name, note, about string) string {
 	return wrap(fmt.Sprintf("- `%s`%s: %s", name, note, about))
 }
 
-// faultNote says where a fault is available, unless both kinds of trial have it.
-func faultNote(f timeline.Fault) string {
-	inSimulator := slices.Contains(simulate.LabFaults(), f)
-	onProcesses := slices.Contains(clusterbench.TrialFaults(), f)
-	switch {
-	case inSimulator && onProcesses:
-		return ""
-	case inSimulator:
-		return "simulated only"
-	case onProcesses:
-		return "real only"
+// faultTable returns the table of the commands in which each fault works.
+func faultTable() string {
+	commands := &existing.Commands{Faults: map[timeline.Fault]existing.Scripts{}}
+	for _, f := range timeline.Faults() {
+		commands.Faults[f] = existing.Scripts{}
 	}
-	return "`jepsen` only"
+	cell := func(err error, text string) string {
+		if err != nil {
+			return "–"
+		}
+		return text
+	}
+
+	table := "| fault | effect | simulator | `storm --real`, `bench` | `jepsen` | `--endpoints` |\n"
+	table += "| --- | --- | --- | --- | --- | --- |\n"
+	for _, f := range timeline.Faults() {
+		steps := timeline.Timeline{{Fault: f}}
+		trial, jepsen := "yes", "yes"
+		if nemesis.Needs(steps)&^site.OtherServer != 0 {
+			trial = "root"
+		}
+		if nemesis.NeedsRoot(f) {
+			jepsen = "root"
+		}
+
+		_, existingErr := nemesis.CommandsFor("", steps, commands)
+		realErr := nemesis.CheckPlayable(steps)
+		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", f, f.About(),
+			cell(simulate.CheckSupported(steps), "yes"), cell(realErr, trial), cell(realErr, jepsen), cell(existingErr, "yes"))
+	}
+	return table
 }
 
 // lists returns the generated lists of docs/research/scenarios.md.
@@ -68,12 +87,7 @@ func lists() map[string]string {
 	for _, t := range Transports() {
 		all["transports"] += listItem(t.Name, "", t.About)
 	}
-	for _, f := range timeline.Faults() {
-		all["faults"] += listItem(string(f), faultNote(f), f.About())
-	}
-	for _, name := range presetNames() {
-		all["presets"] += listItem(name, "", text(presets()[name], "claim"))
-	}
+	all["faults"] = faultTable()
 	for _, key := range stepKeys {
 		all["keys"] += listItem(key.name, "", key.about)
 	}

@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/raftdv/dv/integration/simulate"
+	"github.com/raftdv/dv/integration/storm/presets"
 	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
@@ -37,6 +40,10 @@ func TestFaultsAndDimensionsHaveTheirEffects(t *testing.T) {
 }
 
 func TestEveryPresetStrikesSafelyAndDeterministically(t *testing.T) {
+	names := slices.DeleteFunc(presets.Names(), func(name string) bool {
+		p := presets.Named(name)
+		return p.Name != name || simulate.CheckSupported(p.Timeline(5)) != nil
+	})
 	s := mustParse(t, fmt.Sprintf(`
 name: presets
 matrix: {transport: [%s], members: 5, fault: [%s]}
@@ -45,7 +52,7 @@ duration: 4100ms
 workload: {rate: 20}
 seeds: {count: 1}
 expect: [missed.max = 0]
-`, sweep.Size("dv", "stock, dv"), strings.Join(presetNames(), ", ")))
+`, sweep.Size("dv", "stock, dv"), strings.Join(names, ", ")))
 
 	dirs := []string{t.TempDir(), t.TempDir()}
 	for _, dir := range dirs {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/simulate"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 // stepKeys lists the keys of a step.
@@ -105,9 +106,11 @@ func (p *parser) timelines(root *yaml.Node) {
 		c.Distances = topology.Distances
 		c.Priorities = p.priorities(root, c, topology)
 
-		preset := c.Value("fault")
-		for _, step := range stepsOf(presets()[preset]) {
-			p.report(presetChoice, "preset "+preset, c.addStep(step, topology, p.spec.Duration))
+		preset := presets.Named(c.Value("fault"))
+		preset.Heartbeat = c.time("heartbeat")
+		for _, step := range preset.Timeline(topology.Members) {
+			c.Timeline = append(c.Timeline, step)
+			p.report(presetChoice, "preset "+preset.Name, step.Validate(topology.Members, p.spec.Duration))
 		}
 		for k, step := range stepsOf(root) {
 			p.report(step, fmt.Sprintf("timeline[%d]", k), c.addStep(step, topology, p.spec.Duration))

@@ -1,6 +1,7 @@
 package clusterbench
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -10,7 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 // Names under which the systems appear in results.
@@ -148,6 +151,13 @@ func (f *configErrors) add(is bool, format string, args ...any) {
 	if is {
 		*f = append(*f, fmt.Errorf(format, args...))
 	}
+}
+
+// playable adds an error unless real members can have a preset, or it is unknown.
+func (f *configErrors) playable(preset string, members int) {
+	steps := presets.Named(preset).Timeline(members)
+	err := errors.Join(steps.Validate(members, maxTrial), nemesis.CheckPlayable(steps))
+	f.add(err != nil && members >= minMembers, "cannot inject %s: %w", preset, err)
 }
 
 func (f *configErrors) trials(n int) {

@@ -20,7 +20,7 @@
 //   - [RunTrial] plays the timeline of a scenario on a single real cluster.
 //   - An [ExistingBenchmark] measures a cluster that is already running.
 //
-// The loads come from package load, and the faults from the catalog in package nemesis.
+// The loads come from package load, and the faults from package presets.
 //
 // A preset describes its clusters and measurements, and leaves the rest to benchmark.go. That treats
 // both systems identically, and alternates which of them goes first. Finally, every acknowledged

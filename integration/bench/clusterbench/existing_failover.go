@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 const (
@@ -43,10 +44,12 @@ var existingFailoverMetrics = []measure.Metric{
 func ExistingFailover(cfg FailoverConfig, plan existing.FaultPlan) (ExistingBenchmark, error) {
 	errs := cfg.validateTrials()
 	for _, name := range cfg.Faults {
-		if fault, known := leaderFaults[name]; known {
-			plan.Faults = append(plan.Faults, fault.Command)
-			plan.Targets = append(plan.Targets, fault.Name)
-			errs = append(errs, plan.Commands.Require("--fault="+name, fault.Command))
+		steps := presets.Named(name).Timeline(minMembers)
+		faults, err := nemesis.CommandsFor("--fault="+name, steps, plan.Commands)
+		errs = append(errs, err)
+		plan.Faults = append(plan.Faults, faults...)
+		for _, step := range steps {
+			plan.Targets = append(plan.Targets, step.Name())
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -59,15 +62,15 @@ func ExistingFailover(cfg FailoverConfig, plan existing.FaultPlan) (ExistingBenc
 		if err != nil {
 			return err
 		}
-		return existingFailover{existingRun: r, cfg: cfg, control: control}.run(ctx)
+		return existingFailover{existingRun: r, cfg: cfg, scene: nemesis.ExistingScene(r.cluster, control)}.run(ctx)
 	}, nil
 }
 
 // An existingFailover measures the failovers of an existing cluster.
 type existingFailover struct {
 	*existingRun
-	cfg     FailoverConfig
-	control *existing.Control
+	cfg   FailoverConfig
+	scene *nemesis.Scene
 }
 
 func (f existingFailover) run(ctx context.Context) error {
@@ -77,7 +80,7 @@ func (f existingFailover) run(ctx context.Context) error {
 			Setting: fmt.Sprintf("--deadline=%v", f.cfg.Deadline),
 			Metrics: existingFailoverMetrics,
 		}
-		trial := func() (measure.Numbers, error) { return f.trial(ctx, leaderFaults[name]) }
+		trial := func() (measure.Numbers, error) { return f.trial(ctx, presets.Named(name)) }
 		if err := f.row(ctx, sample, f.cfg.Trials, trial); err != nil {
 			return err
 		}
@@ -86,7 +89,7 @@ func (f existingFailover) run(ctx context.Context) error {
 }
 
 // trial measures one failover, and waits until the cluster is stable again.
-func (f existingFailover) trial(ctx context.Context, fault nemesis.Fault) (measure.Numbers, error) {
+func (f existingFailover) trial(ctx context.Context, fault presets.Preset) (measure.Numbers, error) {
 	before, err := f.awaitCalm(ctx, 0)
 	if err != nil {
 		return nil, err
@@ -107,15 +110,12 @@ func (f existingFailover) trial(ctx context.Context, fault nemesis.Fault) (measu
 
 // failLeader injects the fault while clients use the followers, and heals it.
 func (f existingFailover) failLeader(
-	ctx context.Context, fault nemesis.Fault, before existing.Leadership,
+	ctx context.Context, fault presets.Preset, before existing.Leadership,
 ) (_ measure.Numbers, err error) {
-	order := []int{before.Leader}
+	order := nemesis.Order(before.Leader, len(f.clients))
 	var followers []clientv3.KV
-	for i, client := range f.clients {
-		if i != before.Leader {
-			order = append(order, i)
-			followers = append(followers, client)
-		}
+	for _, i := range order[1:] {
+		followers = append(followers, f.clients[i])
 	}
 
 	sequential := load.StartSequential(ctx, followers, f.cfg.Deadline, f.ledger)
@@ -130,9 +130,9 @@ func (f existingFailover) failLeader(
 	}
 	f.calm.observe(before.Term, time.Now())
 
-	injection, err := fault.Inject(ctx, nemesis.ExistingScene(f.cluster, f.control, order))
+	injection, err := f.scene.Inject(ctx, fault.Timeline(len(order)), order, before.Term)
 	defer func() {
-		_, healErr := injection.Heal(ctx)
+		_, healErr := injection.Heal()
 		err = errors.Join(err, healErr)
 	}()
 	if err != nil {

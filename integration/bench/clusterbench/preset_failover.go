@@ -13,9 +13,11 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
-// Faults that can be injected into the leader.
+// These are the default faults. Like all others, they are the names of presets.
 const (
 	Kill  = "kill"  // send SIGKILL to the process
 	Stop  = "stop"  // send SIGSTOP to the process
@@ -23,15 +25,7 @@ const (
 	Stall = "stall" // block all writes to its disk
 )
 
-// leaderFaults maps these names to the catalog.
-var leaderFaults = map[string]nemesis.Fault{
-	Kill:  nemesis.Named("kill leader"),
-	Stop:  nemesis.Named("pause leader"),
-	Cut:   nemesis.Named("partition leader"),
-	Stall: nemesis.Named("fsfreeze leader"),
-}
-
-// Faults returns all faults in their default order.
+// Faults returns the default faults.
 func Faults() []string { return []string{Kill, Stop, Cut, Stall} }
 
 const (
@@ -71,12 +65,11 @@ type FailoverConfig struct {
 	// Deadline bounds each request of the clients that send one request at a time during the fault.
 	// The fault is not repaired until their requests have finished.
 	Deadline time.Duration
-	// RTT is the emulated round-trip time between members, at most 1s. It requires root and
-	// supports only Kill and Stop. If it is zero, the members use loopback.
+	// RTT is the emulated round-trip time between members, at most 1s. It requires root.
 	RTT time.Duration
 	// Together runs both clusters concurrently and injects the fault into their leaders in quick
 	// succession. This halves the running time and exposes both to the same background load, which
-	// helps when the systems differ by only a few percent. It supports only Kill and Stop.
+	// helps when the systems differ by only a few percent.
 	Together bool
 	// Request, if set, replaces all writers and probes with one client, which sends such requests through a
 	// follower. The failover ends when one of them succeeds.
@@ -110,22 +103,23 @@ func (c FailoverConfig) Validate() error {
 
 	errs.add(c.Request != "" && !slices.Contains(failoverRequests, c.Request),
 		"request %q is unknown: use one of %v", c.Request, failoverRequests)
-	errs.add(c.Request != "" && slices.Contains(c.Faults, Stall),
-		"a leader whose disk stalls can still answer a single client: select other faults than %s", Stall)
+	for _, name := range c.Faults {
+		errs.add(c.Request != "" && presets.Named(name).Name == presets.Named(Stall).Name,
+			"a leader whose disk stalls can still answer a single client: select other faults than %s", name)
+		for _, members := range c.Members {
+			errs.playable(name, members)
+		}
+	}
 	errs.add(c.Idle < 0, "invalid idle time %v: must not be negative", c.Idle)
 	errs.add(c.Idle > 0 && c.Request == "", "a cluster with writers is never idle: select a request")
-
-	cutOrStall := slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)
-	errs.add(c.RTT > 0 && cutOrStall, "an emulated round-trip time supports only the faults %s and %s", Kill, Stop)
-	errs.add(c.Together && cutOrStall,
-		"when the stock etcd and etcd-dv clusters run together, only the faults %s and %s are supported", Kill, Stop)
 	return errors.Join(errs...)
 }
 
 // validateTrials checks the fields that also apply to an existing cluster.
 func (c FailoverConfig) validateTrials() (errs configErrors) {
 	for _, f := range c.Faults {
-		errs.add(!slices.Contains(Faults(), f), "fault %q is unknown: use any of %v", f, Faults())
+		_, err := presets.Lookup(f)
+		errs.add(err != nil, "%w", err)
 	}
 	errs.trials(c.Trials)
 	errs.add(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)
@@ -184,7 +178,7 @@ func (c FailoverConfig) benchmark() *benchmark {
 }
 
 func (c FailoverConfig) plan(fault string, members, writers int) plan {
-	f := failoverCase{FailoverConfig: c, fault: leaderFaults[fault].Inject, writers: writers}
+	f := failoverCase{FailoverConfig: c, steps: presets.Named(fault).Timeline(members), writers: writers}
 
 	// Both systems get the same random delays before their faults.
 	rng := rand.New(rand.NewPCG(uint64(members), uint64(writers)))
@@ -198,7 +192,7 @@ func (c FailoverConfig) plan(fault string, members, writers int) plan {
 	}
 
 	return plan{
-		cluster: clusterSpec{members: members, needs: leaderFaults[fault].Needs, rtt: c.RTT},
+		cluster: clusterSpec{members: members, needs: nemesis.Needs(f.steps), rtt: c.RTT},
 		rounds:  (c.Trials + trialsPerCluster - 1) / trialsPerCluster,
 		// By default only one cluster runs at a time, because ten etcd processes on a few CPUs
 		// would distort each other's results.
@@ -225,7 +219,7 @@ func (c FailoverConfig) plan(fault string, members, writers int) plan {
 // A failoverCase is one combination of fault, cluster size and writer count.
 type failoverCase struct {
 	FailoverConfig
-	fault   injector
+	steps   timeline.Timeline
 	writers int
 	warmUps []time.Duration // of each trial
 }
@@ -315,7 +309,7 @@ func (c failoverCase) failLeader(ctx context.Context, o *outage) error {
 	probes := load.StartProbes(ctx, s.kvs(s.followers()), load.ProbeTimeout+tripsOfPut*c.RTT, s.ledger, o.first)
 	defer probes.Finish()
 
-	if err := o.inject(ctx, c.fault); err != nil {
+	if err := o.inject(ctx, c.steps); err != nil {
 		return err
 	}
 	o.first.Await(ctx, c.Bound)

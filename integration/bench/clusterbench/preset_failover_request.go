@@ -120,7 +120,7 @@ func (c failoverCase) failUnder(ctx context.Context, s *system, client load.Op, 
 	if err != nil {
 		return failover{}, err
 	}
-	if err := o.inject(ctx, c.fault); err != nil {
+	if err := o.inject(ctx, c.steps); err != nil {
 		return failover{}, errors.Join(err, o.heal(ctx))
 	}
 	struck.Store(o)

@@ -14,11 +14,12 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const (
 	minLinkDuration = 5 * time.Second
-	linkMembers     = 3
 	// missedValue is the size in bytes of each value that is written while a follower is down.
 	missedValue = 100_000
 )
@@ -42,7 +43,7 @@ func DefaultLinks() LinkConfig { return LinkConfig{Duration: 30 * time.Second, P
 
 // Validate reports all errors in the configuration.
 func (c LinkConfig) Validate() error {
-	_, unknown := selectByName(LinkScenarios(), c.Scenarios)
+	_, unknown := c.scenarios()
 	errs := append(c.Programs.validate(), unknown...)
 	errs.duration(c.Duration, minLinkDuration)
 	errs.pairs(c.Pairs)
@@ -69,7 +70,7 @@ func RunLinks(ctx context.Context, cfg LinkConfig, report func(measure.Result)) 
 	}
 
 	b := benchmark{Programs: cfg.Programs, name: "links", metrics: LinkMetrics}
-	scenarios, _ := selectByName(LinkScenarios(), cfg.Scenarios)
+	scenarios, _ := cfg.scenarios()
 	for _, sc := range scenarios {
 		duration := cfg.Duration * time.Duration(max(1, sc.Longer))
 		b.plans = append(b.plans, plan{
@@ -82,7 +83,7 @@ func RunLinks(ctx context.Context, cfg LinkConfig, report func(measure.Result)) 
 				name: sc.Name,
 				setting: map[string]any{
 					"scenario": sc.Name,
-					"what":     sc.What,
+					"what":     sc.What(),
 					"seconds":  duration.Seconds(),
 					"stalls":   sc.stalls(),
 					"cuts":     sc.cuts(),
@@ -98,14 +99,17 @@ func RunLinks(ctx context.Context, cfg LinkConfig, report func(measure.Result)) 
 
 func (sc LinkScenario) cluster() clusterSpec {
 	spec := clusterSpec{
-		members:      linkMembers,
+		members:      sc.preset().Members,
 		valueSize:    cmp.Or(sc.Value, putBytes),
 		logDir:       sc.Name,
-		rtt:          2 * nemesis.UsualDelay,
+		needs:        site.EmulatedLinks | nemesis.Needs(sc.steps()),
 		routesChange: true,
 	}
+	if !sc.steps().Has(timeline.Delay) {
+		spec.rtt = usualRTT
+	}
 	if sc.from == atStart {
-		spec.impairment = &sc.fault
+		spec.impairment = sc.steps()
 	}
 	return spec
 }
@@ -168,7 +172,7 @@ func (sc LinkScenario) impair(ctx context.Context, o *outage, d time.Duration) e
 	}
 
 	o.sleepUntil(ctx, time.Duration(sc.from*float64(d)))
-	return o.inject(ctx, sc.fault.Inject)
+	return o.inject(ctx, sc.steps())
 }
 
 // A laggard is a follower that misses writes, and has to catch up over the impaired links.

@@ -1,16 +1,19 @@
 package clusterbench
 
 import (
+	"cmp"
 	"fmt"
+	"time"
 
-	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 // A LinkScenario describes a network impairment and the client load to run under it.
 type LinkScenario struct {
 	Name string
-	// What describes the impairment.
-	What string
+	// Preset names the impairment. The default is Name.
+	Preset string
 	// Clients is the number of clients per member (default 2), and Value is the size in bytes of
 	// the values that they write (default 256).
 	Clients int
@@ -23,7 +26,6 @@ type LinkScenario struct {
 	// Longer multiplies the duration of the measurement. The default is 1.
 	Longer int
 
-	fault nemesis.Fault
 	// from is when the fault begins, as a fraction of the measurement's duration, or atStart for before
 	// the members start.
 	from float64
@@ -49,138 +51,75 @@ const (
 	severalPackets     = 4000 // a value size that needs more than one packet
 )
 
-// LinkScenarios returns all link scenarios in the order in which they are reported.
+// usualRTT is the round-trip time of links that have no delay of their own. It is long enough that throughput is
+// limited by the links, and not by the CPUs that all members share.
+const usualRTT = 10 * time.Millisecond
+
+// LinkScenarios returns the default scenarios in the order in which they are reported.
 func LinkScenarios() []LinkScenario {
-	all := []LinkScenario{
-		{
-			Name: "good", What: "no impairment (baseline)",
-			fault: nemesis.Named("none"), from: atStart,
-		},
-		{
-			Name: "delay-2ms", What: "2 ms one-way delay",
-			fault: nemesis.Named("delay-2ms all"), from: atStart,
-		},
-		{
-			Name: "delay-50ms", What: "50 ms one-way delay",
-			Clients: 8,
-			fault:   nemesis.Named("delay-50ms all"), from: atStart,
-		},
-		{
-			Name: "delay-200ms", What: "200 ms one-way delay",
-			Clients: 8,
-			fault:   nemesis.Named("delay-200ms all"), from: atStart,
-		},
-		{
-			Name: "jitter", What: "5 to 35 ms one-way delay",
-			fault: nemesis.Named("jitter all"), from: atStart,
-		},
-		{
-			Name: "loss-1", What: "1 % of packets are lost",
-			fault: nemesis.Named("loss-1 all"), from: atStart,
-		},
-		{
-			Name: "loss-10", What: "10 % of packets are lost",
-			fault: nemesis.Named("loss-10 all"), from: atStart,
-		},
-		{
-			Name: "lossy-member", What: "a follower loses 10 % of packets",
-			fault: nemesis.Named("loss-10 follower"),
-		},
-		{
-			Name: "reordering", What: "10 % of packets are reordered, 1 % duplicated",
-			fault: nemesis.Named("reordering all"), from: atStart,
-		},
-		{
-			Name: "rate-1", What: "1 Mbit/s, values of 1 kB",
-			Value: 1e3,
-			fault: nemesis.Named("rate-1 all"), from: atStart,
-		},
-		{
-			Name: "rate-5", What: "5 Mbit/s, values of 10 kB",
-			Value: 10e3,
-			fault: nemesis.Named("rate-5 all"), from: atStart,
-		},
-		{
-			Name: "rate-10", What: "10 Mbit/s, values of 10 kB",
-			Value: 10e3,
-			fault: nemesis.Named("rate-10 all"), from: atStart,
-		},
-		{
-			Name: "large-values", What: "10 Mbit/s, values of 1 MB through followers",
-			Clients: 1, Value: 1e6, Through: throughFollowers,
-			fault: nemesis.Named("rate-10 all"), from: atStart,
-		},
-		{
-			Name: "far-large-values", What: "50 ms one-way delay, values of 500 kB through followers",
-			Clients: 1, Value: 5e5, Through: throughFollowers,
-			fault: nemesis.Named("delay-50ms all"), from: atStart,
-		},
-		{
-			Name: "far-bulk", What: "200 ms one-way delay, 12 values of 1 MB at a time through the leader",
-			Clients: 12, Value: 1e6, Through: throughLeader,
-			fault: nemesis.Named("delay-200ms all"), from: atStart,
-		},
-		{
-			Name: "slow-return", What: "a follower that missed 10 MB catches up at 5 Mbit/s",
-			Clients: 1, Through: throughLeader, Missed: 10e6, Longer: 2,
-			fault: nemesis.Named("rate-5 all"),
-		},
-	}
+	return []LinkScenario{
+		{Name: "good", from: atStart},
+		{Name: "delay-2ms", from: atStart},
+		{Name: "delay-50ms", Clients: 8, from: atStart},
+		{Name: "delay-200ms", Clients: 8, from: atStart},
+		{Name: "jitter", from: atStart},
+		{Name: "loss-1", from: atStart},
+		{Name: "loss-10", from: atStart},
+		{Name: "lossy-member"},
+		{Name: "reordering", from: atStart},
 
-	for _, mtu := range []int{576, 1000, 1200} {
-		fault := nemesis.Named(fmt.Sprintf("mtu-%d all", mtu))
-		all = append(all, LinkScenario{
-			Name: fmt.Sprintf("mtu-%d", mtu), What: fmt.Sprintf("the interfaces' MTU is %d", mtu),
-			Value: severalPackets, fault: fault, from: atStart,
-		}, LinkScenario{
-			Name: fmt.Sprintf("mtu-%d-later", mtu), What: fmt.Sprintf("the interfaces' MTU becomes %d", mtu),
-			Value: severalPackets, fault: fault, from: later,
-		})
-	}
+		{Name: "rate-1", Value: 1e3, from: atStart},
+		{Name: "rate-5", Value: 10e3, from: atStart},
+		{Name: "rate-10", Value: 10e3, from: atStart},
+		{Name: "large-values", Preset: "rate-10", Clients: 1, Value: 1e6, Through: throughFollowers, from: atStart},
+		{Name: "far-large-values", Preset: "delay-50ms", Clients: 1, Value: 5e5, Through: throughFollowers, from: atStart},
+		{Name: "far-bulk", Preset: "delay-200ms", Clients: 12, Value: 1e6, Through: throughLeader, from: atStart},
+		{Name: "slow-return", Preset: "rate-5", Clients: 1, Through: throughLeader, Missed: 10e6, Longer: 2},
 
-	return append(all,
-		LinkScenario{
-			Name: "mtu-on-the-way", What: "a router's MTU drops to 1200, with ICMP errors",
-			Value: severalPackets,
-			fault: nemesis.Named("mtu-1200 router"), from: later,
-		},
-		LinkScenario{
-			Name: "tunnel", What: "UDP datagrams above 1250 bytes start being dropped",
-			Value: severalPackets,
-			fault: nemesis.Named("tunnel all"), from: later,
-		},
-		LinkScenario{
-			Name: "udp-cut", What: "all UDP datagrams start being dropped",
-			fault: nemesis.Named("udp-cut all"), from: later,
-		},
-		LinkScenario{
-			Name: "udp-policed", What: "UDP becomes limited to 200 datagrams per second",
-			fault: nemesis.Named("udp-policed all"), from: later,
-		},
-		LinkScenario{
-			Name: "stall-300ms", What: "all links stall for 0.3 s every 3 s",
-			fault: nemesis.Named("stall-300ms all"), from: atStart,
-		},
-		LinkScenario{
-			Name: "stall-1s", What: "all links stall for 1 s every 5 s",
-			fault: nemesis.Named("stall-1s all"), from: atStart,
-		},
-		LinkScenario{
-			Name: "link-stall-300ms", What: "one leader-follower link stalls for 0.3 s every 3 s",
-			fault: nemesis.Named("stall-300ms link"),
-		},
-		LinkScenario{
-			Name: "link-stall-1s", What: "one leader-follower link stalls for 1 s every 5 s",
-			fault: nemesis.Named("stall-1s link"),
-		},
-	)
+		{Name: "mtu-576", Value: severalPackets, from: atStart},
+		{Name: "mtu-576-later", Preset: "mtu-576", Value: severalPackets, from: later},
+		{Name: "mtu-1000", Value: severalPackets, from: atStart},
+		{Name: "mtu-1000-later", Preset: "mtu-1000", Value: severalPackets, from: later},
+		{Name: "mtu-1200", Value: severalPackets, from: atStart},
+		{Name: "mtu-1200-later", Preset: "mtu-1200", Value: severalPackets, from: later},
+		{Name: "mtu-on-the-way", Value: severalPackets, from: later},
+		{Name: "tunnel", Value: severalPackets, from: later},
+		{Name: "udp-cut", from: later},
+		{Name: "udp-policed", from: later},
+
+		{Name: "stall-300ms", from: atStart},
+		{Name: "stall-1s", from: atStart},
+		{Name: "link-stall-300ms"},
+		{Name: "link-stall-1s"},
+	}
+}
+
+func (c LinkConfig) scenarios() ([]LinkScenario, configErrors) {
+	return selectScenarios(LinkScenarios(), c.Scenarios, func(name string, _ presets.Preset) LinkScenario {
+		return LinkScenario{Name: name}
+	})
+}
+
+func (sc LinkScenario) preset() presets.Preset { return presets.Named(cmp.Or(sc.Preset, sc.Name)) }
+
+func (sc LinkScenario) steps() timeline.Timeline { return sc.preset().Timeline(sc.preset().Members) }
+
+// What describes the impairment and the load.
+func (sc LinkScenario) What() string {
+	what := sc.preset().Claim
+	if sc.from == later {
+		what += " That begins later."
+	}
+	if sc.Value > 0 {
+		what += fmt.Sprintf(" Values have %d kB.", sc.Value/1000)
+	}
+	if sc.Missed > 0 {
+		what += fmt.Sprintf(" A follower has missed %d MB.", sc.Missed/1e6)
+	}
+	return what
 }
 
 // stalls reports whether the scenario periodically stalls a link.
-func (sc LinkScenario) stalls() bool {
-	return sc.fault.Shape.StallFor > 0
-}
+func (sc LinkScenario) stalls() bool { return sc.steps().Has(timeline.Hold) }
 
-func (sc LinkScenario) cuts() bool {
-	return sc.fault.Shape.UDPCut
-}
+func (sc LinkScenario) cuts() bool { return sc.steps().Has(timeline.CutUDP) }

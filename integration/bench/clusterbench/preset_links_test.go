@@ -6,12 +6,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
-	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // Check must fail if etcd-dv performs worse than stock etcd.
@@ -73,11 +74,11 @@ func TestGoalCheckFailsIfEtcdDVIsSlowerThanStockOnBadLinks(t *testing.T) {
 func TestLinkScenariosAreWellFormed(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range LinkScenarios() {
-		if seen[s.Name] || s.What == "" || s.fault.Name == "" {
-			t.Errorf("scenario %+v has a duplicate name, no description or no fault", s)
+		if seen[s.Name] || s.preset().Name == "" {
+			t.Errorf("scenario %+v has a duplicate name or no preset", s)
 		}
 		seen[s.Name] = true
-		hasNoRole := s.fault.Name == nemesis.None || strings.HasSuffix(s.fault.Name, " all")
+		hasNoRole := !slices.ContainsFunc(s.steps(), func(s timeline.Step) bool { return !s.Target.IsFixed() })
 		if s.from == atStart && !hasNoRole {
 			t.Errorf("%s: the fault refers to the leader, but begins before the members have started", s.Name)
 		}

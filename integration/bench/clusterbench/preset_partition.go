@@ -36,9 +36,9 @@ func DefaultPartition() PartitionConfig {
 
 // Validate reports all errors in the configuration.
 func (c PartitionConfig) Validate() error {
-	_, unknown := selectByName(PartitionScenarios(), c.Scenarios)
+	_, unknown := c.scenarios()
 	errs := append(c.Programs.validate(), unknown...)
-	errs.duration(c.Duration, 2*nemesis.HubLag)
+	errs.duration(c.Duration, 2*time.Second)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
@@ -65,16 +65,16 @@ func RunPartitions(ctx context.Context, cfg PartitionConfig, report func(measure
 	}
 
 	b := benchmark{Programs: cfg.Programs, name: "partition", metrics: PartitionMetrics}
-	scenarios, _ := selectByName(PartitionScenarios(), cfg.Scenarios)
+	scenarios, _ := cfg.scenarios()
 	for _, sc := range scenarios {
 		b.plans = append(b.plans, plan{
-			cluster: clusterSpec{members: sc.Members, needs: site.Links},
+			cluster: clusterSpec{members: sc.Members, needs: site.Links | nemesis.Needs(sc.steps())},
 			rounds:  cfg.Trials,
 			cases: []benchCase{{
 				name: sc.Name,
 				setting: map[string]any{
 					"scenario": sc.Name,
-					"what":     sc.What,
+					"what":     sc.What(),
 					"members":  sc.Members,
 					"seconds":  cfg.Duration.Seconds(),
 				},
@@ -99,7 +99,7 @@ func (c PartitionConfig) measure(ctx context.Context, s *system, sc PartitionSce
 	o, err := faultRun{
 		load:     s.writers(len(members), partitionTimeout, members...),
 		warmUp:   warmUp,
-		disturb:  func(ctx context.Context, o *outage) error { return o.inject(ctx, sc.fault.Inject) },
+		disturb:  func(ctx context.Context, o *outage) error { return o.inject(ctx, sc.steps()) },
 		duration: c.Duration,
 		acked: func(client int, elapsed time.Duration) {
 			ofCluster.note(elapsed)

@@ -1,79 +1,73 @@
 package clusterbench
 
-import "github.com/raftdv/dv/integration/rig/nemesis"
+import (
+	"fmt"
+	"slices"
 
-// A PartitionScenario describes a network partition.
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
+)
+
+// A PartitionScenario is a preset and the size of the cluster that it strikes.
 type PartitionScenario struct {
-	Name string
-	// What describes the links that are cut.
-	What    string
+	Name    string
 	Members int
-	fault   nemesis.Fault
 }
 
 func (s PartitionScenario) String() string { return s.Name }
 
-// PartitionScenarios returns all partition scenarios in the order in which they are reported. They come from
-// Ng et al., Omni-Paxos, EuroSys'23 (quorum-loss, constrained, chained) and Alfatafta et al.,
-// Toward a Generic Fault Tolerance Technique for Partial Network Partitioning, OSDI'20 (bridge,
-// complete, simplex).
+// What describes the links that are cut.
+func (s PartitionScenario) What() string { return presets.Named(s.Name).Claim }
+
+func (s PartitionScenario) steps() timeline.Timeline {
+	return presets.Named(s.Name).Timeline(s.Members)
+}
+
+// PartitionScenarios returns the default scenarios in the order in which they are reported.
 func PartitionScenarios() []PartitionScenario {
 	return []PartitionScenario{
-		{
-			Name: "whole", Members: 3, fault: nemesis.Named("none"),
-			What: "no link (baseline)",
-		},
-		{
-			Name: "leader-follower", Members: 3, fault: nemesis.Named("cut leader-follower"),
-			What: "the link between the leader and a follower (chained)",
-		},
-		{
-			Name: "followers", Members: 3, fault: nemesis.Named("cut follower-follower"),
-			What: "the link between two followers",
-		},
-		{
-			Name: "from-leader", Members: 3, fault: nemesis.Named("one-way to-follower"),
-			What: "one direction, from the leader to a follower (simplex)",
-		},
-		{
-			Name: "to-leader", Members: 3, fault: nemesis.Named("one-way from-follower"),
-			What: "one direction, from a follower to the leader (simplex)",
-		},
-		{
-			Name: "flapping", Members: 3, fault: nemesis.Named("flap link-300ms"),
-			What: "a leader-follower link, alternately down and up for 0.3 s",
-		},
-		{
-			Name: "chain-of-four", Members: 4, fault: nemesis.Named("partition chain"),
-			What: "all links except a chain in which the leader is second",
-		},
-		{
-			Name: "whole-of-five", Members: 5, fault: nemesis.Named("none"),
-			What: "no link (baseline)",
-		},
-		{
-			Name: "quorum-loss", Members: 5, fault: nemesis.Named("hub follower"),
-			What: "all links except those of one follower",
-		},
-		{
-			Name: "constrained", Members: 5, fault: nemesis.Named("hub lagging-follower"),
-			What: "a leader-follower link; after 1 s, all except that follower's links to other followers",
-		},
-		{
-			Name: "rotating-hub", Members: 5, fault: nemesis.Named("hub rotating-2s"),
-			What: "all links except those of a hub that changes every 2 s",
-		},
-		{
-			Name: "bridge", Members: 5, fault: nemesis.Named("bridge follower"),
-			What: "all links between two pairs; the fifth member reaches both",
-		},
-		{
-			Name: "leader-alone", Members: 5, fault: nemesis.Named("partition leader"),
-			What: "all links of the leader (complete)",
-		},
-		{
-			Name: "minority", Members: 5, fault: nemesis.Named("partition leader-minority"),
-			What: "all links between the leader plus one follower and the other three (complete)",
-		},
+		{Name: "whole", Members: 3},
+		{Name: "leader-follower", Members: 3},
+		{Name: "followers", Members: 3},
+		{Name: "to-follower", Members: 3},
+		{Name: "from-follower", Members: 3},
+		{Name: "flapping", Members: 3},
+		{Name: "chain-of-four", Members: 4},
+		{Name: "whole-of-five", Members: 5},
+		{Name: "quorum-loss", Members: 5},
+		{Name: "lagging-hub", Members: 5},
+		{Name: "rotating-hub-2s", Members: 5},
+		{Name: "bridge", Members: 5},
+		{Name: "leader-alone", Members: 5},
+		{Name: "minority", Members: 5},
 	}
+}
+
+// selectScenarios returns the rows with the given names, or all if there are none. Any other preset gets the row
+// that other returns.
+func selectScenarios[S fmt.Stringer](rows []S, names []string, other func(string, presets.Preset) S) ([]S, configErrors) {
+	if len(names) == 0 {
+		return rows, nil
+	}
+
+	var picked []S
+	var errs configErrors
+	for _, name := range names {
+		if i := slices.IndexFunc(rows, func(s S) bool { return s.String() == name }); i >= 0 {
+			picked = append(picked, rows[i])
+			continue
+		}
+
+		preset, err := presets.Lookup(name)
+		errs.add(err != nil, "%w", err)
+		errs.playable(name, preset.Members)
+		picked = append(picked, other(name, preset))
+	}
+	return picked, errs
+}
+
+func (c PartitionConfig) scenarios() ([]PartitionScenario, configErrors) {
+	return selectScenarios(PartitionScenarios(), c.Scenarios, func(name string, p presets.Preset) PartitionScenario {
+		return PartitionScenario{Name: name, Members: p.Members}
+	})
 }

@@ -9,19 +9,19 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/integration/rig/netns"
-	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 // reachable returns the members that are connected to from, directly or indirectly, by links that
 // work in both directions.
-func reachable(from, n int, cut []netns.Link) (all []int) {
+func reachable(from, n int, cut []timeline.Link) (all []int) {
 	seen := map[int]bool{from: true}
 	for next := []int{from}; len(next) > 0; {
 		i := next[0]
 		next = next[1:]
 		for j := range n {
-			if !seen[j] && !slices.Contains(cut, netns.Link{From: i, To: j}) && !slices.Contains(cut, netns.Link{From: j, To: i}) {
+			if !seen[j] && !slices.Contains(cut, timeline.Link{From: i, To: j}) && !slices.Contains(cut, timeline.Link{From: j, To: i}) {
 				seen[j] = true
 				next = append(next, j)
 			}
@@ -35,9 +35,9 @@ func reachable(from, n int, cut []netns.Link) (all []int) {
 	return all
 }
 
-func countLinks(i, n int, cut []netns.Link) (k int) {
+func countLinks(i, n int, cut []timeline.Link) (k int) {
 	for j := range n {
-		if j != i && !slices.Contains(cut, netns.Link{From: i, To: j}) && !slices.Contains(cut, netns.Link{From: j, To: i}) {
+		if j != i && !slices.Contains(cut, timeline.Link{From: i, To: j}) && !slices.Contains(cut, timeline.Link{From: j, To: i}) {
 			k++
 		}
 	}
@@ -55,14 +55,14 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 		"whole-of-five":   {1, []int{4, 4, 4, 4, 4}, 5},
 		"leader-follower": {1, []int{1, 1, 2}, 3},
 		"followers":       {1, []int{2, 1, 1}, 3},
-		"from-leader":     {1, []int{1, 1, 2}, 3},
-		"to-leader":       {1, []int{1, 1, 2}, 3},
+		"to-follower":     {1, []int{1, 1, 2}, 3},
+		"from-follower":   {1, []int{1, 1, 2}, 3},
 		"flapping":        {34, []int{2, 2, 2}, 3},
 		"chain-of-four":   {1, []int{2, 1, 2, 1}, 4},
 		"quorum-loss":     {1, []int{1, 4, 1, 1, 1}, 5},
-		"constrained":     {2, []int{0, 3, 1, 1, 1}, 4},
-		"rotating-hub":    {5, []int{4, 1, 1, 1, 1}, 5},
-		"bridge":          {1, []int{2, 2, 4, 2, 2}, 5},
+		"lagging-hub":     {2, []int{0, 3, 1, 1, 1}, 4},
+		"rotating-hub-2s": {5, []int{4, 1, 1, 1, 1}, 5},
+		"bridge":          {1, []int{2, 4, 2, 2, 2}, 5},
 		"leader-alone":    {1, []int{0, 3, 3, 3, 3}, 4},
 		"minority":        {1, []int{1, 1, 2, 2, 2}, 3},
 	}
@@ -73,7 +73,7 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 			continue
 		}
 		steps := stepsWithin(s, 10*time.Second)
-		last := steps[len(steps)-1].Cut
+		last := steps[len(steps)-1]
 		var direct []int
 		hub := 0
 		for i := range s.Members {
@@ -89,24 +89,37 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 	}
 }
 
-// stepsWithin returns the steps of a scenario that begin within d, if the first member leads.
-func stepsWithin(s PartitionScenario, d time.Duration) (steps []nemesis.Step) {
-	if s.fault.Steps == nil {
-		return []nemesis.Step{{Cut: nil}}
-	}
+// stepsWithin returns the successive cuts of a scenario within d, if the first member leads.
+func stepsWithin(s PartitionScenario, d time.Duration) (steps [][]timeline.Link) {
+	followers := nemesis.Order(0, s.Members)[1:]
+	p := timeline.NewPlayer(timeline.Config{Timeline: s.steps(), Members: s.Members, Duration: d, Followers: followers})
 
-	scene := new(nemesis.Scene)
-	for i := range s.Members {
-		scene.Hosts = append(scene.Hosts, nemesis.Host{Host: &site.Host{Index: i}})
-	}
-	for step := range s.fault.Steps(scene) {
-		steps = append(steps, step)
-		d -= step.For
-		if d <= 0 {
-			break
+	for now := time.Duration(0); now < d; now = p.Deadline() {
+		p.Advance(now, 0)
+		var cut []timeline.Link
+		for _, in := range p.Active() {
+			cut = append(cut, in.Links...)
 		}
+		steps = append(steps, cut)
 	}
 	return steps
+}
+
+func TestEveryPresetIsMeasuredOrRefusedByName(t *testing.T) {
+	p := Programs{Stock: "/bin/true", DV: "/bin/true"}
+	for _, name := range presets.Names() {
+		failover, partition, links := DefaultFailover(), DefaultPartition(), DefaultLinks()
+		failover.Programs, partition.Programs, links.Programs = p, p, p
+		failover.Faults, partition.Scenarios, links.Scenarios = []string{name}, []string{name}, []string{name}
+		failover.Members = []int{5}
+
+		want := nemesis.CheckPlayable(presets.Named(name).Timeline(5))
+		for _, err := range []error{failover.Validate(), partition.Validate(), links.Validate()} {
+			if (err == nil) != (want == nil) || (err != nil && !strings.Contains(err.Error(), name)) {
+				t.Errorf("%s: Validate() = %v, want %v", name, err, want)
+			}
+		}
+	}
 }
 
 func TestPartitionConfigReportsAllErrors(t *testing.T) {

@@ -24,9 +24,6 @@ const (
 	minUptime = 3 * time.Second
 	// trialSettleFor replaces settleFor in a trial, whose cluster has minUptime to come to rest.
 	trialSettleFor = 2 * pollEvery
-
-	// trialEquipment is what a trial can provide.
-	trialEquipment = ^site.Equipment(0)
 )
 
 // TrialConfig configures RunTrial, which plays a timeline on a real cluster.
@@ -83,13 +80,10 @@ type TrialResult struct {
 	Led bool
 }
 
-// TrialFaults returns the faults that RunTrial supports.
-func TrialFaults() []timeline.Fault { return nemesis.Playable(trialEquipment) }
-
 // CheckSupported returns an error that names each fault, phase and size that real trials do not support.
 // It ignores Programs.
 func (c TrialConfig) CheckSupported() error {
-	errs := configErrors{nemesis.CheckPlayable(c.Timeline, trialEquipment)}
+	errs := configErrors{nemesis.CheckPlayable(c.Timeline)}
 	errs.add(c.Members < 1 || c.Members > maxTrialMembers,
 		"cannot run %d members as real processes: use 1 to %d", c.Members, maxTrialMembers)
 	errs.add(c.RTT < 0 || c.RTT > maxRTT, "cannot emulate a round-trip time of %v: use 0 to %v", c.RTT, maxRTT)
@@ -156,13 +150,13 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error) {
 	// The first writes connect the clients, and leave something to read back even if all others fail.
 	var puts, probes []load.Op
-	for _, m := range s.cluster.Members() {
-		put := load.Insert(s.client(m), s.ledger)
+	for _, h := range s.site.Hosts {
+		put := s.insertAt(h, c.Size)
 		if err := put.Do(ctx, requestTimeout).Err; err != nil {
-			return TrialResult{}, fmt.Errorf("write through %s before the warm-up: %w", m.Name, err)
+			return TrialResult{}, fmt.Errorf("write through %s before the warm-up: %w", h.Member().Name, err)
 		}
 		puts = append(puts, put)
-		probes = append(probes, load.InsertSized(s.client(m), s.ledger, min(c.Size, timeline.MaxProbeSize)))
+		probes = append(probes, s.insertAt(h, min(c.Size, timeline.MaxProbeSize)))
 	}
 	load.Sleep(ctx, minUptime-c.WarmUp-time.Since(s.readyAt))
 
@@ -175,7 +169,7 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 	load.Sleep(ctx, c.WarmUp)
 
 	outcome, err := nemesis.Play{
-		Scene:       s.scene(),
+		Scene:       s.scene,
 		Timeline:    c.Timeline,
 		Duration:    c.Duration,
 		Seed:        c.Seed,
@@ -189,4 +183,15 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 
 	r.GaveUp, err = s.countGivenUp(clients.start, clients.start.Add(c.Duration))
 	return r, err
+}
+
+// insertAt returns a client that writes new keys through whichever member a host has.
+func (s *system) insertAt(h *site.Host, size int) load.Op {
+	return func(ctx context.Context) (uint64, error) {
+		client := h.Client()
+		if client == nil {
+			return 0, site.ErrNoMember
+		}
+		return load.InsertSized(client, s.ledger, size)(ctx)
+	}
 }

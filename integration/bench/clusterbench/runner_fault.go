@@ -13,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const (
@@ -52,7 +53,6 @@ type faultRun struct {
 // An outage is the state and the outcome of a faultRun.
 type outage struct {
 	system *system
-	scene  *nemesis.Scene
 	// undo, if not nil, undoes the fault. It is set by faultRun.disturb, usually through inject.
 	undo func(context.Context) error
 
@@ -123,7 +123,6 @@ func (r faultRun) prepare(ctx context.Context, s *system) (*outage, error) {
 		o.rateBefore = rate
 	}
 
-	o.scene = s.scene()
 	o.before = s.leadership
 	o.leaders = leaders{s.term: true}
 	o.writesBefore = s.ledger.Writes()
@@ -169,20 +168,17 @@ func (r faultRun) pollLeaders(ctx context.Context, o *outage) {
 	}
 }
 
-// An injector injects a fault. It is usually the method Inject of a nemesis.Fault.
-type injector func(context.Context, *nemesis.Scene) (*nemesis.Injection, error)
-
 // inject injects a fault, and arranges for it to be healed.
-func (o *outage) inject(ctx context.Context, fault injector) error {
-	injection, err := fault(ctx, o.scene)
+func (o *outage) inject(ctx context.Context, steps timeline.Timeline) error {
+	injection, err := o.system.inject(ctx, steps)
 	o.adopt(injection)
 	return err
 }
 
 // adopt arranges for a fault that is in progress to be healed.
 func (o *outage) adopt(injection *nemesis.Injection) {
-	o.undo = func(ctx context.Context) error {
-		_, err := injection.Heal(ctx)
+	o.undo = func(context.Context) error {
+		_, err := injection.Heal()
 		return err
 	}
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/storm/presets"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
@@ -158,7 +160,8 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 	for _, fault := range []string{Cut, Stall} {
 		t.Run(fault, func(t *testing.T) {
 			p.Dir = testenv.ShortTempDir(t)
-			s, err := openSystem(t.Context(), Stock, p, clusterSpec{members: 3, needs: leaderFaults[fault].Needs})
+			steps := presets.Named(fault).Timeline(3)
+			s, err := openSystem(t.Context(), Stock, p, clusterSpec{members: 3, needs: nemesis.Needs(steps)})
 			if errors.Is(err, ErrUnavailable) {
 				testenv.SkipOrFail(t, err.Error(), needsOf(fault)...)
 			}
@@ -169,7 +172,7 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 			for _, m := range s.cluster.Members() {
 				pids = append(pids, m.Pid())
 			}
-			if _, err := leaderFaults[fault].Inject(t.Context(), s.scene()); err != nil {
+			if _, err := s.inject(t.Context(), steps); err != nil {
 				t.Fatal(err)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)

@@ -48,7 +48,7 @@ type clusterSpec struct {
 	// countPackets makes the steady runner count the members' packets. It needs site.Links or rtt.
 	countPackets bool
 	// impairment is a fault of the network that begins before the members start.
-	impairment *nemesis.Fault
+	impairment timeline.Timeline
 
 	// settleFor, if not 0, replaces the constant of that name.
 	settleFor time.Duration
@@ -68,6 +68,9 @@ type system struct {
 
 	site    *site.Site
 	cluster *cluster.Cluster // that of the site
+	scene   *nemesis.Scene
+	// inject is injectNow, unless a test replaces it.
+	inject func(context.Context, timeline.Timeline) (*nemesis.Injection, error)
 	// impairment is the injection of clusterSpec.impairment.
 	impairment *nemesis.Injection
 	ledger     *ledger.Ledger
@@ -87,6 +90,7 @@ func (s *system) String() string { return s.name }
 // openSystem starts a cluster of the named system, and waits until it is stable.
 func openSystem(ctx context.Context, name string, p Programs, spec clusterSpec) (*system, error) {
 	s := &system{name: name, spec: spec, hasSidecars: name != Stock && p.Sidecar != "", ledger: ledger.New(load.Prefix)}
+	s.inject = s.injectNow
 	cfg, err := s.describe(p)
 	if err != nil {
 		return nil, err
@@ -95,6 +99,7 @@ func openSystem(ctx context.Context, name string, p Programs, spec clusterSpec) 
 
 	s.site, err = site.Open(ctx, cfg)
 	if err != nil {
+		_, _ = s.impairment.Heal() // The links are gone already.
 		return nil, fmt.Errorf("start the %s cluster: %w", name, err)
 	}
 	s.cluster = s.site.Cluster
@@ -136,6 +141,7 @@ func (s *system) describe(p Programs) (site.Config, error) {
 
 // prepareNetwork brings the network into the state in which the members start.
 func (s *system) prepareNetwork(ctx context.Context, at *site.Site) (err error) {
+	s.scene = nemesis.NewScene(at)
 	if s.spec.mtu != 0 {
 		err = at.Namespaces.SetMTU(ctx, s.spec.mtu)
 	}
@@ -143,7 +149,7 @@ func (s *system) prepareNetwork(ctx context.Context, at *site.Site) (err error) 
 		err = at.Namespaces.NoSegments(ctx)
 	}
 	if err == nil && s.spec.impairment != nil {
-		s.impairment, err = s.spec.impairment.Inject(ctx, nemesis.NewScene(at))
+		s.impairment, err = s.scene.Inject(ctx, s.spec.impairment, nemesis.Order(0, s.spec.members), 0)
 	}
 	return err
 }
@@ -174,7 +180,10 @@ func (s *system) prepare(ctx context.Context) error {
 	return nil
 }
 
-func (s *system) close() error { return s.site.Close() }
+func (s *system) close() error {
+	s.scene.Close()
+	return s.site.Close()
+}
 
 // client returns a client that uses only the given member.
 func (s *system) client(m *cluster.Member) *clientv3.Client { return s.site.Hosts[s.index(m)].Client() }
@@ -191,13 +200,9 @@ func (s *system) index(m *cluster.Member) int {
 	return slices.IndexFunc(s.site.Hosts, func(h *site.Host) bool { return h.Member() == m })
 }
 
-// scene describes the system for a fault, which expects the leader to be the first host.
-func (s *system) scene() *nemesis.Scene {
-	order := []int{s.index(s.leader)}
-	for _, m := range s.followers() {
-		order = append(order, s.index(m))
-	}
-	return nemesis.NewScene(s.site, order...)
+// injectNow plays a timeline until it is healed.
+func (s *system) injectNow(ctx context.Context, steps timeline.Timeline) (*nemesis.Injection, error) {
+	return s.scene.Inject(ctx, steps, nemesis.Order(s.index(s.leader), s.spec.members), s.term)
 }
 
 func (s *system) kvs(members []*cluster.Member) (kvs []clientv3.KV) {

@@ -9,16 +9,17 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // transferLeadership stands in for a fault. A transfer is about the fastest possible leader change.
-func (s *system) transferLeadership(ctx context.Context, _ *nemesis.Scene) (*nemesis.Injection, error) {
+func (s *system) transferLeadership(ctx context.Context, _ timeline.Timeline) (*nemesis.Injection, error) {
 	st := s.statuses(ctx, s.followers())[0]
 	if st == nil {
-		return new(nemesis.Injection), errors.New("the follower did not report its status")
+		return nil, errors.New("the follower did not report its status")
 	}
 	_, err := s.client(s.leader).MoveLeader(ctx, st.Header.MemberId)
-	return new(nemesis.Injection), err
+	return nil, err
 }
 
 // This test logs the shortest failover time that the benchmark can report, by measuring a voluntary
@@ -30,7 +31,8 @@ func TestLeadershipTransferMeasuresLowerBoundOfFailoverTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.close()
-	cfg := failoverCase{FailoverConfig: DefaultFailover(), fault: s.transferLeadership, writers: 1}
+	s.inject = s.transferLeadership
+	cfg := failoverCase{FailoverConfig: DefaultFailover(), writers: 1}
 	cfg.Deadline = shortDeadline
 	cfg.warmUps = []time.Duration{warmUp}
 	for range 3 {

@@ -132,10 +132,9 @@ func TestConfigsReportAllErrors(t *testing.T) {
 		Writers:  []int{0},
 		Trials:   -1,
 		Bound:    -1,
-		Together: true,
 	}.Validate()
 	for _, want := range []string{
-		"stock etcd: ", "etcd-dv: ", `fault "flood"`, "2 members", "0 writers", "-1 trials", "bound", "run together",
+		"stock etcd: ", "etcd-dv: ", `fault "flood"`, "2 members", "0 writers", "-1 trials", "bound",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in the error, got %v", want, err)

@@ -243,19 +243,19 @@ An election before the fault is counted, and the trial is repeated.`,
 	}
 
 	f := cmd.Flags()
-	f.StringSliceVar(&cfg.Faults, "fault", cfg.Faults, "faults to inject into the leader")
+	f.StringSliceVar(&cfg.Faults, "fault", cfg.Faults, "faults to inject, or other presets of scenarios")
 	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
 	f.IntSliceVar(&cfg.Writers, "writers", cfg.Writers, "numbers of background writers")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of trials for each system")
 	f.DurationVar(&cfg.Bound, "bound", cfg.Bound, "fail a trial if no write succeeds within this time")
 	f.DurationVar(&cfg.Deadline, "deadline", cfg.Deadline, "deadline of the sequential clients' requests")
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT,
-		"round-trip time between members; only for kill and stop, and needs root (default: loopback)")
+		"round-trip time between members; needs root (default: loopback)")
 	f.StringVar(&cfg.Request, "request", "", "measure a single client that sends these: write, read, renew or none")
 	f.DurationVar(&cfg.Idle, "idle", 0, "with --request, send nothing for this long before each fault")
 	f.BoolVar(&cfg.Together, "together", false,
 		"run both clusters at once and inject their faults back to back, "+
-			"to resolve differences of a few percent; only for kill and stop")
+			"to resolve differences of a few percent")
 	cli.Complete(cmd, "fault", clusterbench.Faults()...)
 	cli.Complete(cmd, "request",
 		clusterbench.RequestWrite, clusterbench.RequestRead, clusterbench.RequestRenew, clusterbench.RequestNone)
@@ -329,7 +329,7 @@ func newBenchPartitionCmd() *cobra.Command {
 	var list strings.Builder
 	var names []string
 	for _, s := range clusterbench.PartitionScenarios() {
-		fmt.Fprintf(&list, "  %-16s %d members: %s\n", s.Name, s.Members, s.What)
+		fmt.Fprintf(&list, "  %-16s %d members: %s\n", s.Name, s.Members, s.What())
 		names = append(names, s.Name)
 	}
 
@@ -355,7 +355,7 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	}
 
 	f := cmd.Flags()
-	f.StringSliceVar(&cfg.Scenarios, "scenario", nil, "comma-separated scenarios to run (default all)")
+	f.StringSliceVar(&cfg.Scenarios, "scenario", nil, "these scenarios, or other presets (default all)")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of each partition")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of partitions for each system")
 	cli.Complete(cmd, "scenario", names...)
@@ -368,7 +368,7 @@ func newBenchLinksCmd() *cobra.Command {
 	var list strings.Builder
 	var names []string
 	for _, s := range clusterbench.LinkScenarios() {
-		fmt.Fprintf(&list, "  %-16s %s\n", s.Name, s.What)
+		fmt.Fprintf(&list, "  %-16s %s\n", s.Name, s.What())
 		names = append(names, s.Name)
 	}
 
@@ -392,7 +392,7 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	}
 
 	f := cmd.Flags()
-	f.StringSliceVar(&cfg.Scenarios, "links", nil, "comma-separated kinds of links to measure (default all)")
+	f.StringSliceVar(&cfg.Scenarios, "links", nil, "these kinds of links, or other presets (default all)")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
 	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of measurements of each system")
 	f.StringVar(&cfg.Results, "results", "",

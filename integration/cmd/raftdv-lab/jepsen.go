@@ -25,6 +25,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/integration/storm/presets"
 	"github.com/raftdv/dv/internal/dev/fingerprint"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
@@ -112,7 +113,7 @@ code. It is 64 for a wrong command line, and 130 after Ctrl-C.`,
 	f.StringSliceVarP(&o.test.Workloads, "workload", "w", []string{"all"},
 		"workloads to run: all, or any of "+strings.Join(workload.Names(), ","))
 	f.StringSliceVar(&o.test.Nemeses, "nemesis", []string{"none"},
-		"faults to inject: none, all, or any of "+strings.Join(jepsen.Nemeses(), ","))
+		"faults to inject: none, all, presets of scenarios, or any of "+strings.Join(jepsen.Nemeses(), ","))
 	f.StringVar(&o.scenario, "scenario", "", "file or shipped scenario whose timeline replaces the nemeses")
 	f.StringVar(&o.where, "where", "", "cells of the scenario to test, like 'transport=dv and rtt=30ms' (default: all)")
 	f.Float64Var(&o.timeLimit, "time-limit", 60, "duration of the workloads in seconds")
@@ -139,7 +140,7 @@ code. It is 64 for a wrong command line, and 130 after Ctrl-C.`,
 	o.addRunFlags(f)
 
 	cli.Complete(cmd, "workload", append(workload.Names(), "all")...)
-	cli.Complete(cmd, "nemesis", append(jepsen.Nemeses(), "none", "all")...)
+	cli.Complete(cmd, "nemesis", append(presets.Names(), "all")...)
 	cli.Complete(cmd, "transport", jepsen.DV, jepsen.Stock)
 	cobra.CheckErr(cmd.RegisterFlagCompletionFunc("scenario", completeScenario))
 

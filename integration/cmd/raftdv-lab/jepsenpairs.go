@@ -9,7 +9,6 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/pairs"
-	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
@@ -46,8 +45,9 @@ because a fault had no effect.`,
 
 	f := cmd.Flags()
 	f.StringSliceVar(&o.selection.Conditions, "conditions", nil,
-		"any of "+strings.Join(pairs.Conditions(), ",")+" (default: all)")
-	f.StringSliceVar(&o.selection.Events, "events", nil, "any of "+strings.Join(pairs.Events(), ",")+" (default: all)")
+		"presets of scenarios (default "+strings.Join(pairs.Conditions(), ",")+")")
+	f.StringSliceVar(&o.selection.Events, "events", nil,
+		"presets of scenarios (default "+strings.Join(pairs.Events(), ",")+")")
 	f.IntSliceVar(&o.selection.Members, "members", []int{3, 5}, "cluster sizes: 3, 5 or both")
 	f.BoolVar(&o.selection.Quick, "quick", false, "run only the subset that takes about ten minutes")
 	f.IntVar(&o.parallel, "parallel", 2, "number of cells to run at once; watchers, cpu-limit and overload run alone")
@@ -58,23 +58,13 @@ because a fault had no effect.`,
 	cli.Complete(cmd, "events", pairs.Events()...)
 	cli.Complete(cmd, "members", "3", "5")
 
-	cmd.AddCommand(
-		&cobra.Command{Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1), RunE: runPairInside},
-		&cobra.Command{Use: "load KIND ENDPOINT...", Hidden: true, Args: cobra.MinimumNArgs(2), RunE: generateLoad},
-	)
+	cmd.AddCommand(&cobra.Command{
+		Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return pairs.RunInNamespace(cmd.Context(), args[0], cmd.OutOrStdout())
+		},
+	})
 	return cmd
-}
-
-func runPairInside(cmd *cobra.Command, args []string) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	return pairs.RunInNamespace(cmd.Context(), args[0], []string{self, "jepsen", "pairs", "load"}, cmd.OutOrStdout())
-}
-
-func generateLoad(cmd *cobra.Command, args []string) error {
-	return nemesis.GenerateLoad(cmd.Context(), args[0], args[1:], cmd.InOrStdin(), cmd.OutOrStdout())
 }
 
 func (o *pairsOptions) run(cmd *cobra.Command, args []string) error {

@@ -243,7 +243,7 @@ func (s *site) leaders() string {
 func (s *site) status(member int) (*etcdserverpb.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), requestTimeout)
 	defer cancel()
-	return s.Hosts[member].Status(ctx)
+	return rig.Status(ctx, s.Hosts[member].Client())
 }
 
 // leaderless returns the members that report no leader, and whose link with the others' leader is cut. If that

@@ -177,7 +177,7 @@ func (s *site) publishNames(n int) {
 // moveLeader makes m1 the leader. It uses the open connections, because new ones are slow on a busy machine.
 func (s *site) moveLeader() {
 	s.retry("m1 leads", func(ctx context.Context) error {
-		status, err := s.Hosts[m1].Status(ctx)
+		status, err := rig.Status(ctx, s.clients[m1])
 		if err != nil {
 			return err
 		}

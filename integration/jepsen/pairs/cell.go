@@ -4,18 +4,18 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 // A condition holds from before the event until the end of the measurement.
 type condition struct {
-	name   string
-	faults []string // names in the catalog of package nemesis
+	// name is that of a preset, unless the condition consists only of clients.
+	name string
 	// early means that the faults are injected before the clients connect.
 	early bool
 	// heavy means that the outcome depends on the CPUs, so that a run must have the machine to itself.
@@ -33,11 +33,8 @@ type condition struct {
 
 // An event is a fault that is healed after a short time.
 type event struct {
-	name  string
-	fault string
+	name  string // of a preset
 	lasts time.Duration
-	// stops means that the victims stop serving, so that their clients need the other endpoints.
-	stops bool
 	// minUptime is how long the members must have run before the event, if that exceeds warmUp.
 	minUptime time.Duration
 	// extraTime lengthens the measurement of an event that can take long.
@@ -59,30 +56,27 @@ const (
 )
 
 var conditions = []condition{
-	{name: "watchers", faults: []string{"watchers leader"}, heavy: true, leaderSessions: 500},
+	{name: "watchers", heavy: true, leaderSessions: 500},
 	{name: "leases", leaderSessions: 1000},
-	{
-		name: "cpu-limit", faults: []string{"passwords leader", "cpu-limit leader"},
-		heavy: true, withFive: true, leaderSessions: 1000,
-	},
-	{name: overload, faults: []string{"overload all"}, heavy: true},
-	{name: "defrag", faults: []string{"defragment follower"}, blocksApply: true},
-	{name: stalledApply, faults: []string{"stall-apply leader"}, blocksApply: true, withFive: true},
-	{name: "slow-disk", faults: []string{"slow-disk leader"}},
-	{name: "no-new-connections", faults: []string{"no-new-connections all"}, minUptime: rafthttpGone},
-	{name: "packet-loss", faults: []string{"loss-5 all"}},
-	{name: "distant", faults: []string{"delay-50ms all"}, early: true},
-	{name: "member-down", faults: []string{"kill follower"}, early: true},
-	{name: stockVoter, faults: []string{"swap follower"}, early: true},
+	{name: "cpu-limit", heavy: true, withFive: true, leaderSessions: 1000},
+	{name: overload, heavy: true},
+	{name: "defrag", blocksApply: true},
+	{name: stalledApply, blocksApply: true, withFive: true},
+	{name: "slow-disk-leader"},
+	{name: "no-new-connections", minUptime: rafthttpGone},
+	{name: "packet-loss"},
+	{name: "distant", early: true},
+	{name: "member-down", early: true},
+	{name: stockVoter, early: true},
 }
 
 var events = []event{
-	{name: "none", fault: nemesis.None},
-	{name: "pause", fault: "pause leader", lasts: 700 * time.Millisecond},
-	{name: "cut", fault: "cut leader-follower", lasts: time.Second},
-	{name: "kill", fault: "kill leader", lasts: time.Second, stops: true},
-	{name: "restart", fault: "terminate leader", stops: true, extraTime: drainTime},
-	{name: memberChanges, fault: "member two-changes", stops: true, minUptime: healthInterval},
+	{name: "none"},
+	{name: "pause", lasts: 700 * time.Millisecond},
+	{name: "leader-follower", lasts: time.Second},
+	{name: "kill", lasts: time.Second},
+	{name: "terminate", extraTime: drainTime},
+	{name: memberChanges, minUptime: healthInterval},
 }
 
 // Conditions returns the names of all conditions.
@@ -113,15 +107,46 @@ func (c Cell) String() string {
 	return fmt.Sprintf("%s + %s, %d members", c.Condition, c.Event, c.Members)
 }
 
-func (c Cell) condition() condition { return conditions[slices.Index(Conditions(), c.Condition)] }
-func (c Cell) event() event         { return events[slices.Index(Events(), c.Event)] }
-
-func (c Cell) needs() site.Equipment {
-	needs := nemesis.Named(c.event().fault).Needs
-	for _, name := range c.condition().faults {
-		needs |= nemesis.Named(name).Needs
+// condition returns the cell's condition, which may be a preset that the default matrix lacks.
+func (c Cell) condition() condition {
+	if i := slices.Index(Conditions(), c.Condition); i >= 0 {
+		return conditions[i]
 	}
-	return needs
+	return condition{name: c.Condition}
+}
+
+// event is like condition.
+func (c Cell) event() event {
+	if i := slices.Index(Events(), c.Event); i >= 0 {
+		return events[i]
+	}
+	return event{name: c.Event, lasts: time.Second}
+}
+
+// steps returns the timelines of the condition and of the event.
+func (c Cell) steps() (condition, event timeline.Timeline) {
+	return presets.Named(c.Condition).Timeline(c.Members), presets.Named(c.Event).Timeline(c.Members)
+}
+
+// validate returns an error unless the event can overlap with the condition.
+func (c Cell) validate() error {
+	condition, event := c.steps()
+	both := slices.Concat(condition, event)
+	errs := []error{both.Validate(c.Members, runTimeout), nemesis.CheckPlayable(both)}
+
+	// A member can have only one fault of its process or disk. It can be removed whatever it has.
+	for _, a := range condition {
+		for _, b := range event {
+			apart := slices.Contains([]timeline.Target{"leader follower", "follower leader"}, a.Target+" "+b.Target)
+			if a.Fault.Excludes(b.Fault) && !apart && b.Fault != timeline.ChangeMembers {
+				errs = append(errs, fmt.Errorf("%s and %s may strike the same member", a.Name(), b.Name()))
+			}
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("cannot run %v: %w", c, err)
+	}
+	return nil
 }
 
 // quick reports whether the cell belongs to the subset of ten minutes. That subset favors the events
@@ -132,7 +157,7 @@ func (c Cell) quick() bool {
 		return c.Event == memberChanges
 	case c.condition().heavy:
 		return c.Event == "none" || c.Event == "pause"
-	case c.Event == "restart":
+	case c.Event == "terminate":
 		return c.Condition == "leases" || c.Condition == stockVoter
 	}
 	return c.Event != "none"
@@ -158,11 +183,12 @@ func (s Selection) Cells() (cells []Cell, err error) {
 	}
 
 	for _, members := range slices.Compact(slices.Sorted(slices.Values(s.Members))) {
-		for _, c := range conditions {
-			for _, e := range events {
-				cell := Cell{Condition: c.name, Event: e.name, Members: members}
+		for _, condition := range orAll(s.Conditions, Conditions()) {
+			for _, event := range orAll(s.Events, Events()) {
+				cell := Cell{Condition: condition, Event: event, Members: members}
 				if s.includes(cell) {
 					cells = append(cells, cell)
+					err = errors.Join(err, cell.validate())
 				}
 			}
 		}
@@ -170,17 +196,33 @@ func (s Selection) Cells() (cells []Cell, err error) {
 	if len(cells) == 0 {
 		return nil, errors.New("no cell is selected: omit --quick, or choose other conditions, events or members")
 	}
-	return cells, nil
+	return cells, err
+}
+
+// distinct returns the first occurrence of each name.
+func distinct(names []string) (all []string) {
+	for _, name := range names {
+		if !slices.Contains(all, name) {
+			all = append(all, name)
+		}
+	}
+	return all
+}
+
+// orAll returns the distinct names, or all if there are none.
+func orAll(names, all []string) []string {
+	if len(names) == 0 {
+		return all
+	}
+	return distinct(names)
 }
 
 func (s Selection) includes(c Cell) bool {
 	switch {
 	case s.Quick && !c.quick():
 		return false
-	case len(s.Events) > 0 && !slices.Contains(s.Events, c.Event):
-		return false
 	case len(s.Conditions) > 0:
-		return slices.Contains(s.Conditions, c.Condition)
+		return true
 	case c.Condition == stockVoter && len(s.Flags.ExcludingStock()) > 0:
 		return false
 	}
@@ -191,16 +233,18 @@ func (s Selection) validate() error {
 	var errs []error
 	check := func(flag string, names, valid []string) {
 		for _, name := range names {
-			if !slices.Contains(valid, name) {
-				errs = append(errs, fmt.Errorf("--%s=%s is unknown: use %s", flag, name, strings.Join(valid, ", ")))
+			if _, err := presets.Lookup(name); err != nil && !slices.Contains(valid, name) {
+				errs = append(errs, fmt.Errorf("--%s=%s: %w", flag, name, err))
 			}
 		}
 	}
 	check("conditions", s.Conditions, Conditions())
 	check("events", s.Events, Events())
 
-	if flags := s.Flags.ExcludingStock(); len(flags) > 0 && slices.Contains(s.Conditions, stockVoter) {
-		errs = append(errs, fmt.Errorf("%v requires etcd-dv at every voter: omit the condition %s", flags, stockVoter))
+	swaps := func(name string) bool { return presets.Named(name).Timeline(0).Has(timeline.Swap) }
+	names := slices.Concat(s.Conditions, s.Events)
+	if flags, i := s.Flags.ExcludingStock(), slices.IndexFunc(names, swaps); len(flags) > 0 && i >= 0 {
+		errs = append(errs, fmt.Errorf("%v requires etcd-dv at every voter: omit %s", flags, names[i]))
 	}
 
 	for _, n := range s.Members {

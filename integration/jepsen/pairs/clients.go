@@ -131,7 +131,10 @@ func (a *application) send(ctx context.Context, op clientv3.Op) {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.result.Requests.Record(err)
+	a.result.Requests.Sent++
+	if err != nil {
+		a.result.Requests.Failed++
+	}
 	a.result.SlowestMillis = max(a.result.SlowestMillis, time.Since(begin).Milliseconds())
 	if err != nil && a.result.FirstFailure.IsZero() {
 		a.result.FirstFailure = begin.UTC()

@@ -28,11 +28,11 @@ const (
 // A lab is the site of one run. Only the method client may be called concurrently.
 type lab struct {
 	*site.Site
-	dir           string // the run's directory in the store
-	loadGenerator []string
+	dir   string // the run's directory in the store
+	scene *nemesis.Scene
 
 	mu      sync.Mutex
-	removed []*cluster.Member
+	removed []int // hosts
 }
 
 // open starts the cluster in the directory tmp.
@@ -47,20 +47,21 @@ func (l *lab) open(ctx context.Context, spec *runSpec, tmp string) (err error) {
 			// The loads are sized to keep a member with two CPUs busy.
 			Env: map[string]string{"GOMAXPROCS": "2"},
 		},
-		Server: site.Server{Path: spec.Binary, Args: spec.Flags.OnlyDV().Args()},
+		Server: site.Server{Path: spec.Binary, Stock: spec.Binary == spec.Stock, Args: spec.Flags.OnlyDV().Args()},
 		Other:  site.Server{Path: spec.Stock, Stock: true},
-		Needs:  spec.needs() | site.Links | site.MemoryDisks,
+		Needs:  nemesis.Needs(slices.Concat(spec.steps())) | site.Links | site.MemoryDisks,
 		Log:    func(member string) string { return filepath.Join(l.dir, member+".log") },
 	})
 	if err != nil {
 		return err
 	}
+	l.scene = nemesis.NewScene(l.Site)
 	return l.AwaitChosenFabric(ctx)
 }
 
-// currentScene returns the scene for a fault that begins now. The followers are sorted by ID, so a
+// order returns the hosts for a fault that begins now. The followers are sorted by ID, so a
 // condition afflicts the follower that etcd-dv would nominate first.
-func (l *lab) currentScene(ctx context.Context) (*nemesis.Scene, error) {
+func (l *lab) order(ctx context.Context) ([]int, error) {
 	leader, _, err := l.leader(ctx)
 	if err != nil {
 		return nil, err
@@ -73,10 +74,7 @@ func (l *lab) currentScene(ctx context.Context) (*nemesis.Scene, error) {
 			order = append(order, h.Index)
 		}
 	}
-
-	scene := nemesis.NewScene(l.Site, order...)
-	scene.LoadGenerator = l.loadGenerator
-	return scene, nil
+	return order, nil
 }
 
 // leader returns the host and the term of the leader.
@@ -87,7 +85,7 @@ func (l *lab) leader(ctx context.Context) (*site.Host, uint64, error) {
 }
 
 // forget excludes members that have left the cluster from the workloads and the checks.
-func (l *lab) forget(removed []*cluster.Member) {
+func (l *lab) forget(removed []int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.removed = append(l.removed, removed...)
@@ -97,7 +95,7 @@ func (l *lab) forget(removed []*cluster.Member) {
 func (l *lab) remaining() []*site.Host {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	isRemoved := func(h *site.Host) bool { return slices.Contains(l.removed, h.Member()) }
+	isRemoved := func(h *site.Host) bool { return h.Member() == nil || slices.Contains(l.removed, h.Index) }
 	return slices.DeleteFunc(slices.Clone(l.Hosts), isRemoved)
 }
 

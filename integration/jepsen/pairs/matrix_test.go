@@ -17,7 +17,10 @@ func TestDefaultMatrixHasEveryPairAndTwoRowsWithFiveMembers(t *testing.T) {
 		t.Fatalf("Cells() returned %d cells and %v", len(cells), err)
 	}
 	for _, c := range cells {
-		c.needs() // This panics if the catalog lacks a fault.
+		condition, event := c.steps()
+		if (len(condition) == 0) != (c.Condition == "leases") || (len(event) == 0) != (c.Event == "none") {
+			t.Errorf("%v has the steps %v and %v: a preset is missing", c, condition, event)
+		}
 	}
 }
 

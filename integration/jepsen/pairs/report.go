@@ -39,17 +39,24 @@ func (m *Matrix) WriteReport(out io.Writer, outcomes []Outcome) {
 }
 
 func table(outcomes []Outcome, members int) [][]string {
-	rows := [][]string{append([]string{fmt.Sprintf("%d members", members)}, Events()...)}
-	for _, condition := range Conditions() {
-		cells := make([]string, len(events))
-		for _, o := range outcomes {
-			if o.Members == members && o.Condition == condition {
-				cells[slices.Index(Events(), o.Event)] = o.entry()
-			}
+	var conditions, events []string
+	entries := map[[2]string]string{}
+	for _, o := range outcomes {
+		if o.Members == members {
+			conditions = append(conditions, o.Condition)
+			events = append(events, o.Event)
+			entries[[2]string{o.Condition, o.Event}] = o.entry()
 		}
-		if strings.Join(cells, "") != "" {
-			rows = append(rows, append([]string{condition}, cells...))
+	}
+
+	events = distinct(events)
+	rows := [][]string{append([]string{fmt.Sprintf("%d members", members)}, events...)}
+	for _, condition := range distinct(conditions) {
+		row := []string{condition}
+		for _, event := range events {
+			row = append(row, entries[[2]string{condition, event}])
 		}
+		rows = append(rows, row)
 	}
 	return rows
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
@@ -38,7 +39,7 @@ type Result struct {
 	Checkers []workload.Result `json:"checkers"`
 	Clients  []ClientResult    `json:"clients"`
 	// Load counts the requests that make up an overload.
-	Load    nemesis.Requests `json:"load,omitzero"`
+	Load    load.Requests    `json:"load,omitzero"`
 	Changes []nemesis.Change `json:"member_changes,omitempty"`
 	// Terms is the number of terms that began during the run.
 	Terms int `json:"terms"`
@@ -46,11 +47,11 @@ type Result struct {
 
 // A ClientResult holds what one client has experienced.
 type ClientResult struct {
-	Name      string           `json:"name"`
-	Sessions  int              `json:"sessions"`
-	Lost      int              `json:"lost"`
-	FirstLoss time.Time        `json:"first_loss,omitzero"`
-	Requests  nemesis.Requests `json:"requests"`
+	Name      string        `json:"name"`
+	Sessions  int           `json:"sessions"`
+	Lost      int           `json:"lost"`
+	FirstLoss time.Time     `json:"first_loss,omitzero"`
+	Requests  load.Requests `json:"requests"`
 	// FirstFailure is when the first request that failed was sent.
 	FirstFailure  time.Time `json:"first_failure,omitzero"`
 	SlowestMillis int64     `json:"slowest_ms"`

@@ -17,8 +17,11 @@ import (
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 const (
@@ -47,20 +50,20 @@ type run struct {
 	log  *log.Logger
 
 	applications []*application
-	standing     []*nemesis.Injection // the faults of the condition
+	standing     *nemesis.Injection // the condition
 	crashes      workload.Result
 	result       Result
 }
 
 // RunInNamespace performs the run that is described in dir, and writes its result there. It must be
-// called by the command [Matrix.Inside]. See [nemesis.Scene] for loadGenerator.
-func RunInNamespace(ctx context.Context, dir string, loadGenerator []string, out io.Writer) (err error) {
+// called by the command [Matrix.Inside].
+func RunInNamespace(ctx context.Context, dir string, out io.Writer) (err error) {
 	tmp, err := jepsen.SetUpNamespace()
 	if err != nil {
 		return err
 	}
 	r := &run{
-		lab:     lab{dir: dir, loadGenerator: loadGenerator},
+		lab:     lab{dir: dir},
 		log:     log.New(out, "", log.Lmicroseconds|log.LUTC),
 		crashes: workload.Result{Checker: "crashes"},
 	}
@@ -120,7 +123,7 @@ func (r *run) perform(ctx context.Context) error {
 	workloads.Go(func() { clients.RenewLate(ctx, stop) })
 
 	r.noteProblem(r.measure(ctx, clients))
-	r.endCondition(ctx)
+	r.endCondition()
 	r.result.Clients = finish(r.applications)
 	r.log.Print("the clients have finished")
 	close(stop)
@@ -160,12 +163,12 @@ func (r *run) measure(ctx context.Context, clients *workload.Load) error {
 	lastRequest := time.Now().Add(leadTime + window)
 	load.Sleep(ctx, leadTime)
 
-	if event.fault == nemesis.None {
+	if event.name == presets.None {
 		load.Sleep(ctx, window)
 		return nil
 	}
 
-	scene, err := r.lab.currentScene(ctx)
+	order, err := r.lab.order(ctx)
 	if err != nil {
 		return err
 	}
@@ -174,7 +177,7 @@ func (r *run) measure(ctx context.Context, clients *workload.Load) error {
 	}
 
 	end := time.Now().Add(window)
-	err = r.injectEvent(ctx, scene)
+	err = r.injectEvent(ctx, order)
 	load.Sleep(ctx, time.Until(end))
 	return err
 }
@@ -182,19 +185,19 @@ func (r *run) measure(ctx context.Context, clients *workload.Load) error {
 // startApplications starts two clients at each running member. One knows only that member, as a
 // Kubernetes API server does, and the other knows all endpoints. If members drain, both know all.
 func (r *run) startApplications(ctx context.Context) error {
-	scene, err := r.lab.currentScene(ctx)
+	order, err := r.lab.order(ctx)
 	if err != nil {
 		return err
 	}
 
 	var starting errgroup.Group
-	start := func(h nemesis.Host, kind string, sessions int, endpoints ...string) {
+	start := func(m *cluster.Member, kind string, sessions int, endpoints ...string) {
 		if r.spec.Roaming && len(endpoints) == 1 {
 			kind += ", then all endpoints"
 			endpoints = r.lab.Endpoints()
 		}
 
-		a, err := newApplication(h.Member.Name+", "+kind, h.Member)
+		a, err := newApplication(m.Name+", "+kind, m)
 		if err != nil {
 			starting.Go(func() error { return err })
 			return
@@ -206,85 +209,82 @@ func (r *run) startApplications(ctx context.Context) error {
 		})
 	}
 
-	for _, h := range scene.Hosts {
-		if h.Member.Pid() == 0 {
-			continue
+	for _, m := range r.lab.Members() {
+		if m.Pid() != 0 {
+			start(m, "one endpoint", sessionsPerClient, m.ClientURL)
+			start(m, "all endpoints", sessionsPerClient, r.lab.Endpoints()...)
 		}
-		start(h, "one endpoint", sessionsPerClient, h.Member.ClientURL)
-		start(h, "all endpoints", sessionsPerClient, r.lab.Endpoints()...)
 	}
 	if sessions := r.spec.condition().leaderSessions; sessions > 0 {
-		leader := scene.Hosts[0]
-		start(leader, "many sessions", sessions, leader.Member.ClientURL)
+		leader := r.lab.Hosts[order[0]].Member()
+		start(leader, "many sessions", sessions, leader.ClientURL)
 	}
 	return starting.Wait()
 }
 
 func (r *run) startCondition(ctx context.Context) error {
-	scene, err := r.lab.currentScene(ctx)
+	order, err := r.lab.order(ctx)
 	if err != nil {
 		return err
 	}
 
-	for _, name := range r.spec.condition().faults {
-		injection, err := r.inject(ctx, nemesis.Named(name), scene)
-		r.standing = append(r.standing, injection)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	condition, _ := r.spec.steps()
+	r.standing, err = r.inject(ctx, r.spec.Condition, condition, order)
+	return err
 }
 
-func (r *run) endCondition(ctx context.Context) {
+func (r *run) endCondition() {
 	// A stock voter stays one, because its restart would be another event.
-	if r.spec.Condition == stockVoter {
-		return
+	if r.standing != nil && r.spec.Condition != stockVoter {
+		r.heal("the condition", r.standing)
+		r.result.Load = r.standing.Load
 	}
-
-	for _, injection := range slices.Backward(r.standing) {
-		r.heal(ctx, "the condition", injection)
-		if r.spec.Condition == overload {
-			r.result.Load = injection.Load
-		}
-	}
-	r.standing = nil
 }
 
-func (r *run) injectEvent(ctx context.Context, scene *nemesis.Scene) error {
+func (r *run) injectEvent(ctx context.Context, order []int) error {
 	event := r.spec.event()
-	fault := nemesis.Named(event.fault)
+	_, steps := r.spec.steps()
 	r.checkCrashes() // The event may restart a member that has crashed.
 
-	// The event targets the followers that the condition has spared.
-	slices.Reverse(scene.Hosts[1:])
+	// The event targets the followers that the condition has spared. A member change removes those that are down
+	// first, because etcd refuses a removal that would cost the quorum.
+	slices.Reverse(order[1:])
+	if event.name == memberChanges {
+		runs := func(host int) int { return min(1, r.lab.Hosts[host].Member().Pid()) }
+		slices.SortStableFunc(order[1:], func(a, b int) int { return runs(a) - runs(b) })
+	}
+
+	leaving := nemesis.Stopped(steps, order)
 	for _, a := range r.applications {
-		isHome := func(h nemesis.Host) bool { return h.Member == a.home }
-		if event.stops && slices.ContainsFunc(fault.Victims(scene), isHome) {
+		if slices.ContainsFunc(leaving, func(host int) bool { return r.lab.Hosts[host].Member() == a.home }) {
 			a.client.SetEndpoints(r.lab.Endpoints()...)
 		}
 	}
 
-	injection, err := r.inject(ctx, fault, scene)
-	r.lab.forget(injection.Removed)
-	r.result.Changes = injection.Changes
+	injection, err := r.inject(ctx, event.name, steps, order)
+	if event.name == memberChanges {
+		// The changes stay, because undoing them would be another event.
+		r.lab.forget(leaving)
+		r.result.Changes = injection.Changes
+		return err
+	}
 	load.Sleep(ctx, event.lasts)
-	r.heal(ctx, "the event", injection)
+	r.heal("the event", injection)
 	return err
 }
 
-func (r *run) inject(ctx context.Context, f nemesis.Fault, scene *nemesis.Scene) (*nemesis.Injection, error) {
-	r.log.Printf("injecting %q while %s leads", f.Name, scene.Hosts[0].Member.Name)
-	injection, err := f.Inject(ctx, scene)
+func (r *run) inject(ctx context.Context, name string, steps timeline.Timeline, order []int) (*nemesis.Injection, error) {
+	r.log.Printf("injecting %q while %s leads", name, r.lab.Hosts[order[0]].Member().Name)
+	injection, err := r.lab.scene.Inject(ctx, steps, order, r.spec.Seed)
 	if err != nil {
-		return injection, fmt.Errorf("%q did not take effect: %w", f.Name, err)
+		return injection, fmt.Errorf("%q did not take effect: %w", name, err)
 	}
-	r.log.Printf("injected %q: %s", f.Name, injection.Observed)
+	r.log.Printf("injected %q: %s", name, injection.Observed)
 	return injection, nil
 }
 
-func (r *run) heal(ctx context.Context, what string, injection *nemesis.Injection) {
-	observed, err := injection.Heal(ctx)
+func (r *run) heal(what string, injection *nemesis.Injection) {
+	observed, err := injection.Heal()
 	if err != nil {
 		r.noteProblem(fmt.Errorf("heal %s: %w", what, err))
 		return
@@ -294,12 +294,8 @@ func (r *run) heal(ctx context.Context, what string, injection *nemesis.Injectio
 
 // checkCrashes reports every member that has exited although no fault has stopped or removed it.
 func (r *run) checkCrashes() {
-	for _, h := range r.lab.remaining() {
-		m := h.Member()
-		stops := func(in *nemesis.Injection) bool { return slices.Contains(in.Down, m) }
-		if m.Pid() == 0 && !slices.ContainsFunc(r.standing, stops) {
-			r.crashes.AddAnomaly("crash", nil, "%s exited unexpectedly: see %[1]s.log", m.Name)
-		}
+	for _, m := range r.lab.scene.Crashed() {
+		r.crashes.AddAnomaly("crash", nil, "%s exited unexpectedly: see %[1]s.log", m.Name)
 	}
 }
 
@@ -354,5 +350,6 @@ func (r *run) close() error {
 	if r.lab.Site == nil {
 		return nil
 	}
+	r.lab.scene.Close()
 	return r.lab.Close()
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
@@ -11,12 +12,12 @@ var someCell = Cell{Condition: "defrag", Event: "pause", Members: 3}
 
 // figures returns the result of a sound run with the given lost sessions and failed requests.
 func figures(lost, failed int) *Result {
-	client := ClientResult{Sessions: 30, Lost: lost, Requests: nemesis.Requests{Sent: 200, Failed: failed}}
+	client := ClientResult{Sessions: 30, Lost: lost, Requests: load.Requests{Sent: 200, Failed: failed}}
 	return &Result{Clients: []ClientResult{client}}
 }
 
 func overloaded(failed int) *Result {
-	return &Result{Load: nemesis.Requests{Sent: 10_000, Failed: failed}}
+	return &Result{Load: load.Requests{Sent: 10_000, Failed: failed}}
 }
 
 func undecidedBy(checker string) *Result {

@@ -59,7 +59,7 @@ var steps = []step{
 	},
 	{
 		name: "partitions",
-		args: "bench partition --peer-tls --trials=1 --scenario=leader-follower,quorum-loss,constrained",
+		args: "bench partition --peer-tls --trials=1 --scenario=leader-follower,quorum-loss,lagging-hub",
 	},
 	{
 		name:     "udp",

@@ -240,16 +240,7 @@ func (c *Cluster) Leave(ctx context.Context, m *Member) error {
 		return fmt.Errorf("remove %s: not a member of the cluster", m.Name)
 	}
 
-	change := func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
-		i := slices.IndexFunc(now, m.is)
-		if i < 0 {
-			return nil
-		}
-		_, err := cli.MemberRemove(ctx, now[i].ID)
-		return err
-	}
-	// Use the other members, because the removed one may exit before it responds.
-	if err := c.reconfigure(ctx, c.without(m), change); err != nil {
+	if err := c.RemoveURL(ctx, m.PeerURL); err != nil {
 		return fmt.Errorf("remove member %s from the cluster: %w", m.Name, err)
 	}
 
@@ -257,6 +248,22 @@ func (c *Cluster) Leave(ctx context.Context, m *Member) error {
 	m.Stop()
 	c.forget(m)
 	return nil
+}
+
+// RemoveURL removes the member with a peer URL from the cluster's configuration, if that has one.
+func (c *Cluster) RemoveURL(ctx context.Context, peerURL string) error {
+	change := func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
+		i := slices.IndexFunc(now, (&Member{PeerURL: peerURL}).is)
+		if i < 0 {
+			return nil
+		}
+		_, err := cli.MemberRemove(ctx, now[i].ID)
+		return err
+	}
+
+	// Use the other members, because the removed one may exit before it responds.
+	others := slices.DeleteFunc(c.Members(), func(m *Member) bool { return m.PeerURL == peerURL })
+	return c.reconfigure(ctx, others, change)
 }
 
 func (m *Member) is(listed *etcdserverpb.Member) bool {

@@ -20,6 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/namespace"
 
+	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/base/printable"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 )
@@ -87,7 +88,8 @@ type Member struct {
 
 // A Cluster is a running cluster. Its methods other than Control and Close are safe for concurrent use.
 type Cluster struct {
-	// Members has an element for each endpoint, in their order.
+	// Members has an element for each endpoint, in their order. Members that are named m1, m2 and so on have
+	// that order instead, as in a timeline.
 	Members []*Member
 	// Voters is the number of the cluster's voters, including those without an endpoint.
 	Voters int
@@ -124,6 +126,14 @@ func (c *Cluster) open(ctx context.Context, shared bool) error {
 	if err := c.nameMembers(ctx); err != nil {
 		return err
 	}
+	hasOtherName := func(m *Member) bool {
+		_, err := timeline.ParseMember(m.Name, len(c.Members))
+		return err != nil
+	}
+	if !slices.ContainsFunc(c.Members, hasOtherName) {
+		slices.SortFunc(c.Members, func(a, b *Member) int { return strings.Compare(a.Name, b.Name) })
+	}
+
 	if !shared {
 		if err := c.checkNoOtherKeys(ctx); err != nil {
 			return err

@@ -40,10 +40,10 @@ func (op Op) Do(ctx context.Context, timeout time.Duration) Result {
 
 // Requests summarizes the completed requests of a load.
 type Requests struct {
-	Sent   int
-	Failed int
+	Sent   int `json:"sent"`
+	Failed int `json:"failed"`
 	// Slowest is the longest time that a request took to succeed or to fail.
-	Slowest time.Duration
+	Slowest time.Duration `json:"slowest"`
 }
 
 func (r Requests) String() string {

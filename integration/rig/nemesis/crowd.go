@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const (
@@ -33,49 +33,18 @@ const (
 
 	passwordCallers = 16
 	overloadCallers = 6000
-
-	// maxErrorKinds bounds the distinct messages in Requests.Errors.
-	maxErrorKinds = 16
 )
-
-// Requests counts completed requests. It is not safe for concurrent use.
-type Requests struct {
-	Sent   int `json:"sent"`
-	Failed int `json:"failed"`
-	// Errors counts the failures by their message.
-	Errors map[string]int `json:"errors,omitempty"`
-}
-
-// Record counts a request that has returned err.
-func (r *Requests) Record(err error) {
-	r.Sent++
-	if err == nil {
-		return
-	}
-
-	r.Failed++
-	if r.Errors == nil {
-		r.Errors = map[string]int{}
-	}
-	message := err.Error()
-	if r.Errors[message] == 0 && len(r.Errors) >= maxErrorKinds {
-		message = "other errors"
-	}
-	r.Errors[message]++
-}
 
 // A crowd is a set of clients that keeps members busy. It lives as long as its process.
 type crowd struct {
 	clients []*clientv3.Client
-
-	mu       sync.Mutex
-	requests Requests
+	load    *load.Load
 }
 
-func newCrowd(endpoints []string) (*crowd, error) {
-	c := new(crowd)
+func newCrowd(endpoints []string, token string) (*crowd, error) {
+	c := &crowd{load: new(load.Load)}
 	for _, endpoint := range slices.Repeat(endpoints, connectionsPerMember) {
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()})
+		client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Token: token, Logger: zap.NewNop()})
 		if err != nil {
 			return nil, err
 		}
@@ -86,33 +55,42 @@ func newCrowd(endpoints []string) (*crowd, error) {
 
 func (c *crowd) client(i int) *clientv3.Client { return c.clients[i%len(c.clients)] }
 
-// repeat starts callers that each send one request at a time until ctx is done, with the given pause
-// between two.
-func (c *crowd) repeat(ctx context.Context, callers int, pause time.Duration, send func(context.Context, int) error) {
+// start starts the load of a fault, and describes it once a request has succeeded.
+func (c *crowd) start(ctx context.Context, f timeline.Fault) (observed string, err error) {
+	switch f {
+	case timeline.Watchers:
+		if err := c.watch(ctx); err != nil {
+			return "", err
+		}
+		return fmt.Sprintf("%d streams are watching", watchers), c.repeat(ctx, 1, watchedInterval, putWatched)
+	case timeline.Passwords:
+		return fmt.Sprintf("%d callers are setting passwords", passwordCallers), c.repeat(ctx, passwordCallers, 0, addUser)
+	}
+	return fmt.Sprintf("%d callers are writing", overloadCallers), c.repeat(ctx, overloadCallers, 0, putOwn)
+}
+
+// A request is what a caller with the given number repeats.
+type request func(ctx context.Context, client *clientv3.Client, caller int) error
+
+// repeat starts callers that each send one request at a time, with the given pause between two. It waits until a
+// request has succeeded.
+func (c *crowd) repeat(ctx context.Context, callers int, pause time.Duration, send request) error {
 	loop := load.Closed{Timeout: loadTimeout, Think: pause, Backoff: errorPause}
 	for i := range callers {
-		loop.Clients = append(loop.Clients, func(ctx context.Context) (uint64, error) { return 0, send(ctx, i) })
+		loop.Clients = append(loop.Clients, func(ctx context.Context) (uint64, error) { return 0, send(ctx, c.client(i), i) })
 	}
+	c.load = loop.Start(ctx, nil)
 
-	loop.Start(ctx, func(r load.Result) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.requests.Record(r.Err)
+	return observe(ctx, func() error {
+		if r := c.load.Requests(); r.Sent == r.Failed {
+			return fmt.Errorf("no request of the load has succeeded (%v): use a less busy machine", r)
+		}
+		return nil
 	})
 }
 
-// served returns nil once a request has succeeded.
-func (c *crowd) served() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.requests.Sent == c.requests.Failed {
-		return fmt.Errorf("no request of the load has succeeded: %v", c.requests.Errors)
-	}
-	return nil
-}
-
-// watch lets thousands of streams watch a key that keeps changing. It returns when all watches exist.
-func (c *crowd) watch(ctx context.Context) (observed string, err error) {
+// watch lets thousands of streams watch a key. It returns when all watches exist.
+func (c *crowd) watch(ctx context.Context) error {
 	var created atomic.Int64
 	for i := range watchers {
 		go func() {
@@ -124,41 +102,28 @@ func (c *crowd) watch(ctx context.Context) (observed string, err error) {
 			}
 		}()
 	}
-	err = observe(ctx, func() error {
+	return observe(ctx, func() error {
 		if n := created.Load(); n < watchers {
 			return fmt.Errorf("only %d of %d watches were created: use a less busy machine", n, watchers)
 		}
 		return nil
 	})
-	if err != nil {
-		return "", err
-	}
-
-	value := strings.Repeat("x", watchedBytes)
-	c.repeat(ctx, 1, watchedInterval, func(ctx context.Context, _ int) error {
-		_, err := c.client(0).Put(ctx, watchedKey, value)
-		return err
-	})
-	return fmt.Sprintf("%d streams are watching", watchers), nil
 }
 
-// hashPasswords keeps the members' CPUs busy with bcrypt, as a wave of logins does. It adds users,
-// which costs the same and works without authentication.
-func (c *crowd) hashPasswords(ctx context.Context) (observed string, err error) {
-	c.repeat(ctx, passwordCallers, 0, func(ctx context.Context, i int) error {
-		name := fmt.Sprintf("nemesis-%d-%d", i, time.Now().UnixNano())
-		_, err := c.client(i).UserAdd(ctx, name, name)
-		return err
-	})
-	return fmt.Sprintf("%d callers are setting passwords", passwordCallers), nil
+func putWatched(ctx context.Context, client *clientv3.Client, _ int) error {
+	_, err := client.Put(ctx, watchedKey, strings.Repeat("x", watchedBytes))
+	return err
 }
 
-// put keeps thousands of puts in flight.
-func (c *crowd) put(ctx context.Context) (observed string, err error) {
-	c.repeat(ctx, overloadCallers, 0, func(ctx context.Context, i int) error {
-		key := "nemesis/overload/" + strconv.Itoa(i)
-		_, err := c.client(i).Put(ctx, key, key)
-		return err
-	})
-	return fmt.Sprintf("%d callers are writing", overloadCallers), nil
+// addUser keeps a CPU busy with bcrypt. It costs as much as a login, and works without authentication.
+func addUser(ctx context.Context, client *clientv3.Client, caller int) error {
+	name := fmt.Sprintf("nemesis-%d-%d", caller, time.Now().UnixNano())
+	_, err := client.UserAdd(ctx, name, name)
+	return err
+}
+
+func putOwn(ctx context.Context, client *clientv3.Client, caller int) error {
+	key := "nemesis/overload/" + strconv.Itoa(caller)
+	_, err := client.Put(ctx, key, key)
+	return err
 }

@@ -1,14 +1,16 @@
 package nemesis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/existing"
-	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -18,28 +20,37 @@ const maxCommandLag = 10 * time.Second
 // Unchecked ends the description of a fault of an existing cluster whose effect cannot be observed.
 const Unchecked = "its effect was not checked, because it isolates no member"
 
-// ExistingScene describes a cluster that the laboratory did not start. Its hosts are the members with the given
-// indexes, in that order. Only the faults that control has planned may be injected into it.
-func ExistingScene(c *existing.Cluster, control *existing.Control, order []int) *Scene {
-	s := &Scene{Links: control, equipment: site.Links, control: control}
-	for _, i := range order {
-		s.Hosts = append(s.Hosts, Host{Host: &site.Host{Index: i}, existing: c.Members[i]})
-	}
+// ExistingScene returns the scene of a cluster that the laboratory did not start. Only the faults that control has
+// planned may be injected into it.
+func ExistingScene(c *existing.Cluster, control *existing.Control) *Scene {
+	s := newScene(existingHosts{Control: control, members: c.Members}, len(c.Members))
+	s.control = control
 	return s
 }
 
-// CommandsFor returns the faults for which a [Play] of the timeline on an existing cluster runs commands. Its
-// error names each step that cannot be played there.
-func CommandsFor(t timeline.Timeline, commands *existing.Commands) ([]timeline.Fault, error) {
+// existingHosts implements hosts for an existing cluster.
+type existingHosts struct {
+	*existing.Control
+	members []*existing.Member
+}
+
+func (e existingHosts) member(int) *cluster.Member         { return nil }
+func (e existingHosts) name(member int) string             { return e.members[member].Name }
+func (e existingHosts) client(member int) *clientv3.Client { return e.members[member].Client }
+func (e existingHosts) incarnation(member int) int         { return e.Incarnation(member) }
+
+// CommandsFor returns the faults whose commands a timeline runs on an existing cluster. Its error names each step
+// that cannot be played there, by what the user has asked for. If that is empty, it is the step's fault.
+func CommandsFor(what string, t timeline.Timeline, commands *existing.Commands) ([]timeline.Fault, error) {
 	var faults []timeline.Fault
 	var errs []error
 	for _, s := range t {
 		fault := s.Fault
-		if fault == timeline.Partition || fault == timeline.Hub {
+		if fault.Cuts() {
 			fault = timeline.Cut
 		}
 		faults = append(faults, fault)
-		errs = append(errs, commands.Require("the fault "+string(s.Fault), fault))
+		errs = append(errs, commands.Require(cmp.Or(what, "the fault "+string(s.Fault)), fault))
 
 		if s.Target.HasNominee() {
 			errs = append(errs, fmt.Errorf("%s is not possible on an existing cluster, "+
@@ -49,30 +60,16 @@ func CommandsFor(t timeline.Timeline, commands *existing.Commands) ([]timeline.F
 	return faults, errors.Join(errs...)
 }
 
-// byCommand returns an injector that runs the user's commands for a fault of the victims' processes.
-func byCommand(fault timeline.Fault) injector {
-	return func(ctx context.Context, s *Scene, in *Injection) error {
-		injectErr := eachAtOnce(in.victims, func(h Host) error { return s.control.Inject(ctx, h.Index, fault) })
+// runCommand runs the user's commands for a fault of the victim's process.
+func runCommand(ctx context.Context, v *victim) error {
+	injectErr := v.scene.control.Inject(ctx, v.number, v.step.Fault)
 
-		in.Observed = fmt.Sprintf("the command for %s succeeded on %s", fault, names(in.victims))
-		in.heal = func(context.Context) (string, error) {
-			repairErr := eachAtOnce(in.victims, func(h Host) error { return s.control.Repair(h.Index) })
-			if injectErr != nil || repairErr != nil {
-				return "", repairErr
-			}
-			return names(in.victims) + " served no read meanwhile", nil
+	v.observed = fmt.Sprintf("the command for %s succeeded on %s", v.step.Fault, v.name)
+	v.heal = func(context.Context) (string, error) {
+		if err := v.scene.control.Repair(v.number); injectErr != nil || err != nil {
+			return "", err
 		}
-		return injectErr
+		return v.name + " served no read meanwhile", nil
 	}
-}
-
-// eachAtOnce is like each, but calls do concurrently.
-func eachAtOnce(hosts []Host, do func(Host) error) error {
-	errs := make([]error, len(hosts))
-	var wg sync.WaitGroup
-	for i, h := range hosts {
-		wg.Go(func() { errs[i] = do(h) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return injectErr
 }

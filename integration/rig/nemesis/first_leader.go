@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -21,14 +20,13 @@ const (
 	transferRest = time.Second
 )
 
-// MoveLeader transfers leadership to the named member, and tries for up to a minute. The clients are those
-// of m1, m2 and so on, and each must be connected only to its member. MoveLeader does nothing if the name
-// is empty or the member leads already.
-func MoveLeader(ctx context.Context, clients []*clientv3.Client, name string) error {
+// MoveLeader transfers leadership to the member that has the given name in a timeline, and tries for up to a minute.
+// It does nothing if the name is empty or the member leads already.
+func (s *Scene) MoveLeader(ctx context.Context, name string) error {
 	if name == "" {
 		return nil
 	}
-	member, err := timeline.ParseMember(name, len(clients))
+	member, err := timeline.ParseMember(name, s.size)
 	if err != nil {
 		return err
 	}
@@ -37,7 +35,7 @@ func MoveLeader(ctx context.Context, clients []*clientv3.Client, name string) er
 	defer cancel()
 
 	for {
-		err := claimLeadership(trying, clients, member)
+		err := s.claimLeadership(trying, member)
 		switch {
 		case err == nil:
 			return nil
@@ -55,22 +53,21 @@ func MoveLeader(ctx context.Context, clients []*clientv3.Client, name string) er
 
 // claimLeadership returns nil if the member leads. Otherwise it requests a transfer, and returns the
 // error to report if the member still does not lead later.
-func claimLeadership(ctx context.Context, clients []*clientv3.Client, member int) error {
+func (s *Scene) claimLeadership(ctx context.Context, member int) error {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 
-	maintenance := etcdserverpb.NewMaintenanceClient(clients[member].ActiveConnection())
-	status, err := maintenance.Status(ctx, new(etcdserverpb.StatusRequest))
+	status, err := site.Status(ctx, s.client(member))
 	if err != nil {
-		return rpctypes.Error(err)
+		return err
 	}
 	if status.Leader == status.Header.MemberId {
 		return nil
 	}
 
 	// Only the leader accepts the request.
-	for _, client := range clients {
-		_, err := client.MoveLeader(ctx, status.Header.MemberId)
+	for other := range s.size {
+		_, err := s.client(other).MoveLeader(ctx, status.Header.MemberId)
 		if err == nil {
 			return errors.New("it does not keep its leadership")
 		}

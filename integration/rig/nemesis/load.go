@@ -8,103 +8,93 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"slices"
+
+	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
-// The kinds of load.
 const (
-	watcherLoad  = "watchers"
-	passwordLoad = "passwords"
-	putLoad      = "puts"
+	// generatorArg is the first argument of a process that generates load. The fault and the endpoints follow.
+	generatorArg = "generate-nemesis-load"
+	// tokenVariable passes the clients' token to that process.
+	tokenVariable = "RAFTDV_LOAD_TOKEN"
 )
 
-// loads maps each kind of load to a function that starts it and describes it.
-var loads = map[string]func(*crowd, context.Context) (observed string, err error){
-	watcherLoad:  (*crowd).watch,
-	passwordLoad: (*crowd).hashPasswords,
-	putLoad:      (*crowd).put,
-}
-
-// A loadStart is the first output of a load generator. Its second and last output is a Requests.
+// A loadStart is the first output of a load generator. Its second and last output is a load.Requests.
 type loadStart struct {
 	Observed string
 	Error    string
 }
 
-// GenerateLoad is the main function of [Scene.LoadGenerator]. It loads the endpoints until its input
-// ends, which also happens if the parent process dies.
-func GenerateLoad(ctx context.Context, kind string, endpoints []string, in io.Reader, out io.Writer) error {
-	begin, known := loads[kind]
-	if !known {
-		return fmt.Errorf("the load %q is unknown: this command is internal", kind)
+func init() {
+	if len(os.Args) < 4 || os.Args[1] != generatorArg {
+		return
 	}
-	c, err := newCrowd(endpoints)
+	if err := runGenerator(timeline.Fault(os.Args[2]), os.Args[3:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+// runGenerator loads the endpoints until its input ends, which also happens if the parent process dies.
+func runGenerator(f timeline.Fault, endpoints []string) error {
+	c, err := newCrowd(endpoints, os.Getenv(tokenVariable))
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 
 	var started loadStart
-	started.Observed, err = begin(c, ctx)
-	if err == nil {
-		err = observe(ctx, c.served)
-	}
+	started.Observed, err = c.start(context.Background(), f)
 	if err != nil {
 		started.Error = err.Error()
 	}
-	encoder := json.NewEncoder(out)
+	encoder := json.NewEncoder(os.Stdout)
 	if err := encoder.Encode(started); err != nil {
 		return err
 	}
 
-	if _, err := io.Copy(io.Discard, in); err != nil {
+	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
 		return err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return encoder.Encode(c.requests)
+	return encoder.Encode(c.load.Requests())
 }
 
-// generate returns an injector that loads the victims from another process. In this one, thousands of
-// runnable goroutines would delay the caller's own clients and timers by seconds.
-func generate(kind string) injector {
-	return func(ctx context.Context, s *Scene, in *Injection) error {
-		args := slices.Concat(s.LoadGenerator[1:], []string{kind})
-		for _, h := range in.victims {
-			args = append(args, h.Member.ClientURL)
-		}
-		cmd := exec.CommandContext(ctx, s.LoadGenerator[0], args...)
-		cmd.Stderr = os.Stderr
-
-		input, err := cmd.StdinPipe()
-		if err != nil {
-			return err
-		}
-		output, err := cmd.StdoutPipe()
-		if err != nil {
-			return err
-		}
-		if err := cmd.Start(); err != nil {
-			return fmt.Errorf("start the load generator: %w", err)
-		}
-
-		decoder := json.NewDecoder(output)
-		in.heal = func(context.Context) (string, error) {
-			if err := errors.Join(input.Close(), decoder.Decode(&in.Load), cmd.Wait()); err != nil {
-				return "", fmt.Errorf("the load generator has failed: %w", err)
-			}
-			return fmt.Sprintf("%d of %d requests of the load failed", in.Load.Failed, in.Load.Sent), nil
-		}
-
-		var started loadStart
-		if err := decoder.Decode(&started); err != nil {
-			return fmt.Errorf("wait for the load generator: %w", err)
-		}
-		if started.Error != "" {
-			return errors.New(started.Error)
-		}
-		in.Observed = started.Observed + " at " + names(in.victims)
-		return nil
+// generateLoad loads the victims from another process. In this one, thousands of runnable goroutines would delay
+// the caller's own clients and timers by seconds.
+func generateLoad(ctx context.Context, v *victim) error {
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", generatorArg, string(v.step.Fault))
+	for _, m := range v.step.Members {
+		cmd.Args = append(cmd.Args, v.scene.client(m).Endpoints()...)
 	}
+	cmd.Env = append(os.Environ(), tokenVariable+"="+v.Client().Token)
+	cmd.Stderr = os.Stderr
+
+	input, inputErr := cmd.StdinPipe()
+	output, outputErr := cmd.StdoutPipe()
+	if err := errors.Join(inputErr, outputErr, cmd.Start()); err != nil {
+		return fmt.Errorf("start the load generator: %w", err)
+	}
+
+	decoder := json.NewDecoder(output)
+	v.heal = func(context.Context) (string, error) {
+		var requests load.Requests
+		if err := errors.Join(input.Close(), decoder.Decode(&requests), cmd.Wait()); err != nil {
+			return "", fmt.Errorf("the load generator has failed: %w", err)
+		}
+		if v.step.Fault == timeline.Overload {
+			v.results.Load = requests
+		}
+		return "in the load, " + requests.String(), nil
+	}
+
+	var started loadStart
+	if err := decoder.Decode(&started); err != nil {
+		return fmt.Errorf("wait for the load generator: %w", err)
+	}
+	if started.Error != "" {
+		return errors.New(started.Error)
+	}
+	v.observed = started.Observed + " at " + v.step.Victims(v.scene.name)
+	return nil
 }

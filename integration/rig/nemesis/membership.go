@@ -31,75 +31,68 @@ type Change struct {
 }
 
 // replace removes a member from the cluster. Healing adds a new member on the same host.
-func replace(ctx context.Context, s *Scene, in *Injection) error {
-	h := in.victims[0]
-	if err := s.Site.Remove(ctx, h.Host); err != nil {
+func replace(ctx context.Context, v *victim) error {
+	if err := v.scene.site.Remove(ctx, v.Host); err != nil {
 		return err
 	}
 
-	in.Observed = "the cluster has removed " + h.Member.Name
-	in.Removed = members(in.victims)
-	in.heal = func(ctx context.Context) (string, error) {
-		if err := s.Site.Add(ctx, h.Host); err != nil {
-			return "", err
-		}
-		return h.Host.Member().Name + " has joined", nil
+	v.observed = "the cluster has removed " + v.name
+	v.heal = func(ctx context.Context) (string, error) {
+		err := v.scene.site.Add(ctx, v.Host)
+		return v.scene.name(v.number) + " has joined", err
 	}
 	return nil
 }
 
-// dispensable selects two followers, or one if the cluster has fewer than five members. Followers that
-// are down come first, because etcd refuses a removal that would cost the quorum.
-func dispensable(hosts []Host) []Host {
-	var down, up []Host
-	for _, h := range hosts[1:] {
-		if h.Member.Pid() == 0 {
-			down = append(down, h)
-		} else {
-			up = append(up, h)
-		}
-	}
-	return slices.Concat(down, up)[:min(2, (len(hosts)-1)/2)]
-}
+// changeTwice changes the voters twice without a pause. It removes two victims, or else one and then adds a voter
+// that is never started. Healing removes that voter, and replaces the victims.
+func changeTwice(ctx context.Context, v *victim) error {
+	at := v.scene.site
+	victims := v.step.Members[:min(2, len(v.step.Members))]
+	via := v.coordinator()
+	client := at.Hosts[via].Client()
 
-// changeTwice changes the voters twice without a pause. It removes the victims, and if there is only
-// one, it then adds a voter that is never started. Healing does not undo the changes.
-func changeTwice(ctx context.Context, s *Scene, in *Injection) error {
-	via := coordinator(s.Hosts, in.victims).Member
-	client, err := via.Client()
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-
-	in.Removed = members(in.victims)
-	for _, h := range in.victims {
-		in.Changes = append(in.Changes, requestChange(ctx, "remove "+h.Member.Name, func(ctx context.Context) error {
-			_, err := client.MemberRemove(ctx, h.ID())
+	var changes []Change
+	for _, m := range victims {
+		changes = append(changes, requestChange(ctx, "remove "+v.scene.name(m), func(ctx context.Context) error {
+			_, err := client.MemberRemove(ctx, at.Hosts[m].ID())
 			return err
 		}))
 	}
-	if len(in.Removed) == 1 {
-		in.Changes = append(in.Changes, requestChange(ctx, "add a voter", func(ctx context.Context) error {
+	if len(victims) == 1 {
+		changes = append(changes, requestChange(ctx, "add a voter", func(ctx context.Context) error {
 			_, err := client.MemberAdd(ctx, []string{absentPeerURL})
 			return err
 		}))
 	}
 
-	in.Observed = fmt.Sprintf("%s was asked to %s and to %s", via.Name, in.Changes[0].Request, in.Changes[1].Request)
-	return checkChanges(in.Changes)
+	v.results.Changes = changes
+	v.observed = fmt.Sprintf("%s was asked to %s and to %s", v.scene.name(via), changes[0].Request, changes[1].Request)
+	v.heal = func(ctx context.Context) (string, error) {
+		err := at.RemoveURL(ctx, absentPeerURL)
+		for _, m := range victims {
+			err = errors.Join(err, at.Remove(ctx, at.Hosts[m]))
+		}
+		for _, m := range victims {
+			if err == nil {
+				err = at.Add(ctx, at.Hosts[m])
+			}
+		}
+		return "", err
+	}
+	return checkChanges(changes)
 }
 
-// coordinator returns the host to which member changes are sent: a follower that stays in the cluster
-// and can apply them, or else the leader.
-func coordinator(hosts, victims []Host) Host {
-	for _, h := range hosts[1:] {
-		impeded := h.Syncs != nil && h.Syncs.Delayed() == nil
-		if !impeded && !slices.Contains(victims, h) {
-			return h
+// coordinator returns the member to which changes are sent: a follower that stays in the cluster and can apply
+// them, or else the leader.
+func (v *victim) coordinator() int {
+	for m, h := range v.scene.site.Hosts {
+		impeded := v.scene.incarnation(m) == 0 || (h.Syncs != nil && h.Syncs.Delayed() == nil)
+		if m != v.leader && !impeded && !slices.Contains(v.step.Members, m) {
+			return m
 		}
 	}
-	return hosts[0]
+	return max(v.leader, 0)
 }
 
 // requestChange sends a member change. It repeats the request only while etcd refuses to propose it

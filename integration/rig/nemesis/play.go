@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -20,9 +16,6 @@ import (
 // Injections proceed concurrently, so that a slow one does not delay the others. An injection waits only
 // until its victims' earlier faults that [timeline.Fault.Excludes] it are healed.
 type Play struct {
-	// Scene must have the equipment that [Needs] returns. Its hosts may be in any order, and their
-	// members must be named m1, m2 and so on, except in an [ExistingScene].
-	// Its Duration and Seed are not used.
 	Scene    *Scene
 	Timeline timeline.Timeline
 	Duration time.Duration
@@ -30,7 +23,7 @@ type Play struct {
 	// FirstLeader, if not empty, names the member that Run makes the leader before the timeline starts.
 	FirstLeader string
 
-	// Report, if not nil, receives all events. It is called by one goroutine at a time, and delays
+	// Report receives all events. It is called by one goroutine at a time, and delays
 	// all injections until it returns.
 	Report func(Event)
 }
@@ -66,8 +59,6 @@ type Event struct {
 	// Err is the reason why Applied, TookEffect or Ended has failed. If only TookEffect fails, as when a
 	// stall ends before the next sync, the timeline continues.
 	Err error
-	// Down lists the members that the faults may keep from running until the next event.
-	Down []*cluster.Member
 }
 
 // An Outcome describes a timeline up to its end, before the remaining faults are healed.
@@ -85,135 +76,42 @@ type Outcome struct {
 // Run waits for a leader and plays the timeline. It stops early if ctx is done, or if a fault cannot be
 // applied or healed. In any case it heals all faults, but does not wait for the cluster to recover.
 func (p Play) Run(ctx context.Context) (Outcome, error) {
-	d, err := newDriver(p)
-	if err != nil {
-		return Outcome{}, err
-	}
-
 	var polls sync.WaitGroup
 	defer polls.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	var clients []*clientv3.Client
-	for member, h := range d.hosts {
-		client, release, err := h.connect()
-		if err != nil {
-			return Outcome{}, err
-		}
-		clients = append(clients, client)
-		polls.Go(func() {
-			defer release()
-			d.watcher.poll(ctx, member, client)
-		})
+	w := newWatcher(p.Scene)
+	for member := range p.Scene.size {
+		polls.Go(func() { w.poll(ctx, member) })
 	}
-
-	if err := MoveLeader(ctx, clients, p.FirstLeader); err != nil {
+	if err := p.Scene.MoveLeader(ctx, p.FirstLeader); err != nil {
 		return Outcome{}, err
 	}
-	return d.run(ctx)
+	return p.run(ctx, w)
 }
 
-// A driver performs the actions of a timeline.Player.
-type driver struct {
-	Play
-	hosts       []Host // by the timeline's numbers of the members
-	watcher     *watcher
-	network     *network
-	nominations chan nomination
-	start       time.Time
-	stop        context.CancelFunc // ends the timeline
-
-	// The goroutine that calls run owns these fields.
-	player       *timeline.Player
-	strikes      []*strike     // includes all that are not healed
-	linksChanged chan struct{} // closed when the latest change of the links is complete
-
-	running sync.WaitGroup
-	lagged  sync.Once    // reports that the commands of an existing cluster are too slow
-	skipped atomic.Int64 // strikes that were over before their victims were free
-
-	mu   sync.Mutex // guards the following fields, and serializes the calls of Report
-	down []bool     // by member
-	errs []error
-}
-
-func newDriver(p Play) (*driver, error) {
-	size := len(p.Scene.Hosts)
-	if err := p.Timeline.Validate(size, p.Duration); err != nil {
-		return nil, err
-	}
-	hosts, err := p.numberHosts()
-	if err != nil {
-		return nil, err
-	}
-
-	// CommandsFor has checked the timeline of an existing cluster.
-	if p.Scene.control == nil {
-		if err := CheckPlayable(p.Timeline, p.Scene.equipment); err != nil {
-			return nil, err
-		}
-	}
-
-	return &driver{
-		Play:        p,
-		hosts:       hosts,
-		watcher:     newWatcher(hosts, p.Scene.control),
-		network:     &network{scene: p.Scene, crashed: map[int]bool{}},
-		nominations: make(chan nomination),
-		down:        make([]bool, size),
-	}, nil
-}
-
-// numberHosts returns the hosts of m1, m2 and so on. An existing cluster with other names keeps its order.
-func (p Play) numberHosts() ([]Host, error) {
-	var hosts []Host
-	for member := range p.Scene.Hosts {
-		name := timeline.MemberName(member)
-		i := slices.IndexFunc(p.Scene.Hosts, func(h Host) bool { return h.name() == name })
-		switch {
-		case i >= 0:
-			hosts = append(hosts, p.Scene.Hosts[i])
-		case p.Scene.control != nil:
-			return p.Scene.Hosts, nil
-		default:
-			return nil, fmt.Errorf("cannot play a timeline without the member %s: use a new cluster", name)
-		}
-	}
-	return hosts, nil
-}
-
-func (d *driver) run(ctx context.Context) (Outcome, error) {
-	first, err := d.watcher.awaitLeader(ctx)
+// run plays the timeline with the leaders that a watcher reports.
+func (p Play) run(ctx context.Context, w *watcher) (Outcome, error) {
+	first, err := w.awaitLeader(ctx)
 	if err != nil {
 		return Outcome{}, err
 	}
-	d.player = timeline.NewPlayer(timeline.Config{
-		Timeline: d.Timeline,
-		Members:  len(d.hosts),
-		Duration: d.Duration,
-		Leader:   first.leader,
-		Seed:     d.Seed,
-	})
 
-	playing, stop := context.WithCancel(ctx)
-	d.stop = stop
-	if slices.ContainsFunc(d.Timeline, func(s timeline.Step) bool { return s.Target.HasNominee() }) {
-		d.fail(d.followLogs(playing))
+	last := first
+	d := newDriver(p)
+	d.leader = func() int { return w.leadership().leader }
+	d.Report = func(e Event) {
+		now := w.leadership()
+		if e.Stage == Finished {
+			last = now
+		}
+		e.Term = now.term
+		p.Report(e)
 	}
-
-	d.start = time.Now()
-	d.report(Event{Stage: Started, Leader: func() int { return d.watcher.leadership().leader }})
-	for now := d.now(); now < d.Duration && playing.Err() == nil; now = d.now() {
-		d.perform(ctx, d.player.Advance(now, d.watcher.leadership().leader))
-		d.awaitDeadline(playing)
+	if err := errors.Join(d.play(ctx, ctx, nil), context.Cause(ctx)); err != nil {
+		return Outcome{}, err
 	}
-	last := d.watcher.leadership()
-	d.report(Event{Stage: Finished})
-
-	stop()
-	d.perform(ctx, d.player.Finish())
-	d.running.Wait()
 
 	outcome := Outcome{
 		Missed: d.player.Missed() + int(d.skipped.Load()),
@@ -223,7 +121,83 @@ func (d *driver) run(ctx context.Context) (Outcome, error) {
 	for _, at := range last.elections[len(first.elections):] {
 		outcome.Elections = append(outcome.Elections, at.Sub(d.start))
 	}
-	return outcome, errors.Join(append(d.errs, context.Cause(ctx))...)
+	return outcome, nil
+}
+
+// A driver performs the actions of a timeline.Player.
+type driver struct {
+	Play
+	leader      func() int
+	nominations chan nomination
+	start       time.Time
+	stop        context.CancelFunc // ends the timeline
+	results     Results
+
+	// The goroutine that calls play owns these fields.
+	player       *timeline.Player
+	strikes      []*strike     // includes all that are not healed
+	linksChanged chan struct{} // closed when the latest change of the links is complete
+
+	running sync.WaitGroup
+	lagged  sync.Once    // reports that the commands of an existing cluster are too slow
+	skipped atomic.Int64 // strikes that were over before their victims were free
+
+	mu   sync.Mutex // guards errs, and serializes the calls of Report
+	errs []error
+}
+
+func newDriver(p Play) *driver { return &driver{Play: p, nominations: make(chan nomination)} }
+
+// check returns an error unless the timeline can be played on the scene.
+func (d *driver) check() error {
+	if err := d.Timeline.Validate(d.Scene.size, d.Duration); err != nil {
+		return err
+	}
+
+	// CommandsFor has checked the timeline of an existing cluster.
+	if s := d.Scene.site; s != nil && !s.Config.Needs.Has(Needs(d.Timeline)) {
+		return fmt.Errorf("cannot inject %v: open the site with the equipment that Needs returns", d.Timeline)
+	}
+	return CheckPlayable(d.Timeline)
+}
+
+// play plays the timeline until it is over or playing is done, and then ends all faults. The argument followers is
+// as in timeline.Config.
+func (d *driver) play(ctx, playing context.Context, followers []int) error {
+	if err := d.check(); err != nil {
+		return err
+	}
+	d.player = timeline.NewPlayer(timeline.Config{
+		Timeline:  d.Timeline,
+		Members:   d.Scene.size,
+		Duration:  d.Duration,
+		Leader:    d.leader(),
+		Followers: followers,
+		Seed:      d.Seed,
+	})
+
+	// A scene that is closed interrupts what its faults still do in the background.
+	ctx, abandon := context.WithCancel(ctx)
+	defer abandon()
+	defer context.AfterFunc(d.Scene.closed, abandon)()
+
+	playing, d.stop = context.WithCancel(playing)
+	if d.Timeline.HasNominee() {
+		d.fail(d.followLogs(playing))
+	}
+
+	d.start = time.Now()
+	d.report(Event{Stage: Started, Leader: d.leader})
+	for now := d.now(); now < d.Duration && playing.Err() == nil; now = d.now() {
+		d.perform(ctx, d.player.Advance(now, d.leader()))
+		d.awaitDeadline(playing)
+	}
+	d.report(Event{Stage: Finished})
+
+	d.stop()
+	d.perform(ctx, d.player.Finish())
+	d.running.Wait()
+	return errors.Join(d.errs...)
 }
 
 func (d *driver) now() time.Duration { return time.Since(d.start) }
@@ -258,29 +232,11 @@ func (d *driver) perform(ctx context.Context, actions []timeline.Action) {
 	}
 }
 
-// report completes an event and passes it to the caller.
 func (d *driver) report(e Event) {
-	if d.Report == nil {
-		return
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if e.Injection != nil {
-		if d.methodOf(e.Injection.Step).stops {
-			for _, member := range e.Injection.Members {
-				d.down[member] = e.Stage != Ended
-			}
-		}
-	}
-	for member, h := range d.hosts {
-		if d.down[member] {
-			e.Down = append(e.Down, h.Member)
-		}
-	}
-
 	e.At = d.now()
-	e.Term = d.watcher.leadership().term
 	d.Report(e)
 }
 

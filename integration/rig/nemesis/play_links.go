@@ -3,83 +3,96 @@ package nemesis
 import (
 	"context"
 	"fmt"
-	"sync"
+	"slices"
+	"time"
 
 	"github.com/raftdv/dv/integration/rig/netns"
-	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
-// percent converts a probability to the unit of netns.Shape.Loss.
+// percent converts a probability to the unit of netns.Shape.
 const percent = 100
 
-// linkStates holds the state of every link, by the indexes of its hosts.
-type linkStates map[netns.Link]timeline.LinkState
-
-// A network combines the faults of the links with the crashes of hosts. It is safe for concurrent use.
-type network struct {
-	scene *Scene
-
-	mu      sync.Mutex
-	states  linkStates
-	crashed map[int]bool // by Host.Index
+// A linkFault is an injection that is in force on links, or a crash, which cuts all links of its victims.
+type linkFault struct {
+	*timeline.Injection
+	began time.Time
 }
 
-// set replaces the states of all links.
-func (n *network) set(ctx context.Context, states linkStates) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+func (f linkFault) cuts(l timeline.Link) bool {
+	return (f.Fault.Cuts() && f.HasLink(l)) || slices.Contains(f.Members, l.From) || slices.Contains(f.Members, l.To)
+}
 
-	n.states = states
-	if n.scene.equipment.Has(site.EmulatedLinks) {
-		for link, state := range states {
-			n.scene.Site.Emulated.Set(impaired(n.scene.Site.Shape(link), state), link)
+// impair adds the fault to the shape of one of its links. Of two limits, the later applies.
+func (f linkFault) impair(shape *netns.Shape) {
+	switch f.Fault {
+	case timeline.Delay:
+		shape.Delay += f.Delay
+		shape.Jitter += f.Jitter
+	case timeline.Loss:
+		shape.Loss += (percent - shape.Loss) * f.Loss
+	case timeline.Hold:
+		shape.HeldUntil = f.began.Add(f.For)
+	case timeline.Reorder:
+		shape.Overtakes = percent * f.Share
+	case timeline.Duplicate:
+		shape.Duplicates = percent * f.Share
+	case timeline.Bandwidth:
+		shape.Rate = float64(f.Limit)
+	case timeline.PathMTU:
+		shape.MTU = f.Limit
+	case timeline.UDPSize:
+		shape.UDPMax = f.Limit
+	case timeline.UDPRate:
+		shape.UDPRate = float64(f.Limit)
+	case timeline.CutUDP:
+		shape.UDPCut = true
+	}
+}
+
+// relink begins and ends faults in one step, and leaves every link as all faults in force make it.
+func (s *Scene) relink(ctx context.Context, actions ...timeline.Action) error {
+	s.linksMu.Lock()
+	defer s.linksMu.Unlock()
+
+	for _, a := range actions {
+		if a.End {
+			s.onLinks = slices.DeleteFunc(s.onLinks, func(f linkFault) bool { return f.Injection == a.Injection })
+		} else {
+			s.onLinks = append(s.onLinks, linkFault{Injection: a.Injection, began: time.Now()})
 		}
 	}
-	return n.cut(ctx)
-}
 
-// setCrashed cuts all links of the hosts, or restores those that no other fault has cut.
-func (n *network) setCrashed(ctx context.Context, hosts []Host, crashed bool) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-
-	for _, h := range hosts {
-		n.crashed[h.Index] = crashed
-	}
-	return n.cut(ctx)
-}
-
-// cut applies the current cuts. n.mu must be held.
-func (n *network) cut(ctx context.Context) error {
 	var cuts []netns.Link
-	for _, link := range allLinks(indexes(n.scene.Hosts)) {
-		if n.states[link].Cut || n.crashed[link.From] || n.crashed[link.To] {
-			cuts = append(cuts, link)
+	for from := range s.size {
+		for to := range s.size {
+			link := timeline.Link{From: from, To: to}
+			if from != to && slices.ContainsFunc(s.onLinks, func(f linkFault) bool { return f.cuts(link) }) {
+				cuts = append(cuts, netns.Link(link))
+			}
 		}
 	}
-	return n.scene.Links.Cut(ctx, cuts)
+
+	if s.site != nil && s.site.Emulated != nil {
+		for _, link := range s.site.Emulated.Links() {
+			s.site.Emulated.Set(s.impair(s.site.Shape(link), timeline.Link(link)), link)
+		}
+	}
+	return s.Cut(ctx, cuts)
 }
 
-// impaired adds the delay and the loss of a link's faults to its shape.
-func impaired(shape netns.Shape, state timeline.LinkState) netns.Shape {
-	shape.Delay += state.Delay
-	shape.Loss = percent * state.LossWith(shape.Loss/percent)
+// impair returns the shape of a link with its faults. s.linksMu must be held.
+func (s *Scene) impair(shape netns.Shape, link timeline.Link) netns.Shape {
+	for _, f := range s.onLinks {
+		if f.HasLink(link) {
+			f.impair(&shape)
+		}
+	}
 	return shape
 }
 
 // changeLinks performs simultaneous actions on the network in one step, after all earlier ones.
 func (d *driver) changeLinks(ctx context.Context, actions []timeline.Action) {
-	states := linkStates{}
-	for from := range d.hosts {
-		for to := range d.hosts {
-			if from != to {
-				link := timeline.Link{From: from, To: to}
-				states[d.hostLink(link)] = d.player.Link(link)
-			}
-		}
-	}
-
 	due := d.now()
 	previous := d.linksChanged
 	changed := make(chan struct{})
@@ -98,11 +111,11 @@ func (d *driver) changeLinks(ctx context.Context, actions []timeline.Action) {
 			})
 			return
 		}
-		d.applyLinks(ctx, actions, states)
+		d.applyLinks(ctx, actions)
 	})
 }
 
-func (d *driver) applyLinks(ctx context.Context, actions []timeline.Action, states linkStates) {
+func (d *driver) applyLinks(ctx context.Context, actions []timeline.Action) {
 	for _, a := range actions {
 		stage := Beginning
 		if a.End {
@@ -111,7 +124,7 @@ func (d *driver) applyLinks(ctx context.Context, actions []timeline.Action, stat
 		d.report(Event{Stage: stage, Injection: a.Injection})
 	}
 
-	err := d.network.set(ctx, states)
+	err := d.Scene.relink(ctx, actions...)
 	if err != nil {
 		d.fail(fmt.Errorf("change the links: %w", err))
 	}
@@ -122,22 +135,23 @@ func (d *driver) applyLinks(ctx context.Context, actions []timeline.Action, stat
 			continue
 		}
 		d.report(Event{Stage: Applied, Injection: a.Injection, Err: err})
-		d.report(Event{Stage: TookEffect, Injection: a.Injection, Observed: d.describeLinks(a.Injection), Err: err})
+		d.report(Event{Stage: TookEffect, Injection: a.Injection, Observed: d.Scene.describeLinks(a.Injection), Err: err})
 	}
 }
 
-func (d *driver) hostLink(l timeline.Link) netns.Link {
-	return netns.Link{From: d.hosts[l.From].Index, To: d.hosts[l.To].Index}
-}
-
-func (d *driver) describeLinks(in *timeline.Injection) string {
+// describeLinks returns what is known about the links of a fault that has been applied.
+func (s *Scene) describeLinks(in *timeline.Injection) string {
 	var links []netns.Link
 	for _, l := range in.Links {
-		links = append(links, d.hostLink(l))
+		links = append(links, netns.Link(l))
 	}
 
-	if in.Fault == timeline.Delay {
-		return "packets are delayed on " + describe(d.hosts, links)
+	names := in.Victims(s.name)
+	switch {
+	case !in.Fault.Cuts():
+		return fmt.Sprintf("the emulated links %s have the fault %s", names, in.Fault)
+	case s.control != nil && !s.control.ChecksCut(links):
+		return "the command for cut succeeded on " + names + ", but " + Unchecked
 	}
-	return d.Scene.describeCut(links)
+	return "packets are lost on " + names
 }

@@ -9,42 +9,33 @@ import (
 	"sync"
 
 	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // A strike is an injection into members. It has a goroutine of its own, which injects and heals the fault.
 type strike struct {
 	*timeline.Injection
-	victims []Host
-	// parts holds an Injection for each victim.
-	parts []Injection
+	method
+	victims []*victim
 
 	end    context.CancelFunc // makes the goroutine heal the fault
 	healed chan struct{}
 }
 
-func (s *strike) isHealed() bool {
-	select {
-	case <-s.healed:
-		return true
-	default:
-		return false
-	}
-}
-
 // excludes reports whether s must be healed before the injection can begin.
 func (s *strike) excludes(in *timeline.Injection) bool {
 	sharesVictim := slices.ContainsFunc(in.Members, func(m int) bool { return slices.Contains(s.Members, m) })
-	return sharesVictim && s.Fault.Excludes(in.Fault)
+	return sharesVictim && (s.replaces || s.Fault.Excludes(in.Fault))
 }
 
-// eachPart calls do for all victims concurrently, and joins the results.
-func (s *strike) eachPart(do func(*Injection) (string, error)) (observed string, err error) {
-	texts := make([]string, len(s.parts))
-	errs := make([]error, len(s.parts))
+// each calls do for all victims concurrently, and joins the results.
+func (s *strike) each(do func(*victim) (string, error)) (observed string, err error) {
+	texts := make([]string, len(s.victims))
+	errs := make([]error, len(s.victims))
 
 	var wg sync.WaitGroup
-	for i := range s.parts {
-		wg.Go(func() { texts[i], errs[i] = do(&s.parts[i]) })
+	for i, v := range s.victims {
+		wg.Go(func() { texts[i], errs[i] = do(v) })
 	}
 	wg.Wait()
 
@@ -55,25 +46,19 @@ func (s *strike) eachPart(do func(*Injection) (string, error)) (observed string,
 // beginStrike starts the goroutine of an injection into members.
 func (d *driver) beginStrike(ctx context.Context, in *timeline.Injection) {
 	lasting, end := context.WithCancel(ctx)
-	s := &strike{Injection: in, end: end, healed: make(chan struct{})}
-	for _, m := range in.Members {
-		s.victims = append(s.victims, d.hosts[m])
-		s.parts = append(s.parts, Injection{victims: []Host{d.hosts[m]}})
+	s := &strike{Injection: in, method: methods[in.Fault], end: end, healed: make(chan struct{})}
+	if d.Scene.control != nil {
+		s.method = method{inject: runCommand}
 	}
 
-	d.strikes = slices.DeleteFunc(d.strikes, (*strike).isHealed)
+	d.strikes = slices.DeleteFunc(d.strikes, func(s *strike) bool { return chans.IsClosed(s.healed) })
 	earlier := slices.Clone(d.strikes)
 	d.strikes = append(d.strikes, s)
 
 	d.running.Go(func() {
 		defer close(s.healed)
 		for _, other := range earlier {
-			if !other.excludes(in) {
-				continue
-			}
-			select {
-			case <-other.healed:
-			case <-lasting.Done():
+			if other.excludes(in) && !chans.Await(lasting, other.healed) {
 				d.skipped.Add(1)
 				return
 			}
@@ -81,7 +66,9 @@ func (d *driver) beginStrike(ctx context.Context, in *timeline.Injection) {
 
 		d.inject(ctx, lasting, s)
 		<-lasting.Done()
-		d.heal(ctx, s)
+		if d.Scene.closed.Err() == nil {
+			d.heal(ctx, s)
+		}
 	})
 }
 
@@ -93,37 +80,87 @@ func (d *driver) endStrike(in *timeline.Injection) {
 	}
 }
 
+// findVictims sets the victims of a strike. It fails if an earlier fault has left a host without its member.
+func (d *driver) findVictims(s *strike) error {
+	for _, m := range s.Members {
+		v := &victim{scene: d.Scene, step: s.Injection, number: m, name: d.Scene.name(m), leader: d.leader()}
+		v.results = &d.results
+		if at := d.Scene.site; at != nil {
+			v.Host = at.Hosts[m]
+			v.member = d.Scene.member(m)
+			if v.member == nil && at.Cluster != nil {
+				return fmt.Errorf("the host of %s has no member", v.name)
+			}
+		}
+
+		if len(s.victims) == 0 || !s.together {
+			s.victims = append(s.victims, v)
+		}
+	}
+	return nil
+}
+
 // inject applies the fault, and waits until it has taken effect or lasting is done.
 func (d *driver) inject(ctx, lasting context.Context, s *strike) {
 	d.report(Event{Stage: Beginning, Injection: s.Injection})
-	method := d.methodOf(s.Step)
-	if method.isolates {
-		d.fail(d.network.setCrashed(ctx, s.victims, true))
+	if s.stops || s.restarts {
+		d.Scene.countDown(s.Members, 1)
 	}
+	d.isolateCrash(ctx, timeline.Action{Injection: s.Injection})
 
-	observed, err := s.eachPart(func(in *Injection) (string, error) {
-		err := method.inject(ctx, d.Scene, in)
-		return in.Observed, err
-	})
+	var observed string
+	err := d.findVictims(s)
+	if err == nil {
+		observed, err = s.each(func(v *victim) (string, error) {
+			err := s.inject(ctx, v)
+			return v.observed, err
+		})
+	}
 	d.report(Event{Stage: Applied, Injection: s.Injection, Err: err})
 
 	if err != nil {
 		d.fail(fmt.Errorf("inject %v: %w", s.Injection, err))
 	} else {
-		_, err = s.eachPart(func(in *Injection) (string, error) { return "", in.awaitEffect(lasting) })
+		_, err = s.each(func(v *victim) (string, error) {
+			if v.tookEffect == nil {
+				return "", nil
+			}
+			return "", observe(lasting, v.tookEffect)
+		})
+	}
+
+	if s.restarts {
+		d.Scene.countDown(s.Members, -1)
 	}
 	d.report(Event{Stage: TookEffect, Injection: s.Injection, Observed: observed, Err: err})
 }
 
 func (d *driver) heal(ctx context.Context, s *strike) {
 	d.report(Event{Stage: Ending, Injection: s.Injection})
-	if d.methodOf(s.Step).isolates {
-		d.fail(d.network.setCrashed(ctx, s.victims, false))
+	if s.restarts {
+		d.Scene.countDown(s.Members, 1)
 	}
+	d.isolateCrash(ctx, timeline.Action{Injection: s.Injection, End: true})
 
-	observed, err := s.eachPart(func(in *Injection) (string, error) { return in.Heal(ctx) })
+	observed, err := s.each(func(v *victim) (string, error) {
+		if v.heal == nil {
+			return "", nil
+		}
+		return v.heal(ctx)
+	})
 	if err != nil {
 		d.fail(fmt.Errorf("heal %v: %w", s.Injection, err))
 	}
+
+	if s.stops || s.restarts {
+		d.Scene.countDown(s.Members, -1)
+	}
 	d.report(Event{Stage: Ended, Injection: s.Injection, Observed: observed, Err: err})
+}
+
+// isolateCrash cuts or restores the links of a site's members that crash.
+func (d *driver) isolateCrash(ctx context.Context, a timeline.Action) {
+	if a.Fault == timeline.Crash && d.Scene.site != nil {
+		d.fail(d.Scene.relink(ctx, a))
+	}
 }

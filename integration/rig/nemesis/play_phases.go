@@ -31,10 +31,11 @@ type nomination struct {
 
 // followLogs sends the phases that the members log from now on to d.nominations, until ctx is done.
 func (d *driver) followLogs(ctx context.Context) error {
-	for member, h := range d.hosts {
-		log, err := os.Open(h.Member.LogPath())
+	for member := range d.Scene.size {
+		m := d.Scene.member(member)
+		log, err := os.Open(m.LogPath())
 		if err != nil {
-			return fmt.Errorf("follow the log of %s: %w", h.Member.Name, err)
+			return fmt.Errorf("follow the log of %s: %w", m.Name, err)
 		}
 		if _, err := log.Seek(0, io.SeekEnd); err != nil {
 			return errors.Join(err, log.Close())

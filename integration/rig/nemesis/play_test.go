@@ -13,7 +13,6 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/netns"
-	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/dev/bubble"
 )
@@ -24,32 +23,21 @@ func respond(w *watcher, member, leader int, term uint64) {
 	w.note(member, 1, &etcdserverpb.StatusResponse{Header: header, Leader: uint64(leader + 1), RaftTerm: term})
 }
 
-// An idlePlay plays a timeline of one second on three members that are not running. Member m1 appears
-// to lead, and is on the last host.
+// An idlePlay plays a timeline of one second on three members that are not running. Member m1 appears to lead.
 type idlePlay struct {
-	*driver
-	cuts   recordedCuts
-	events []Event
+	Play
+	*idleHosts
+	watcher *watcher
+	events  []Event
 }
 
-func newIdlePlay(t *testing.T, steps ...timeline.Step) *idlePlay {
+func newIdlePlay(steps ...timeline.Step) *idlePlay {
 	p := new(idlePlay)
-	scene := idleScene(3)
-	scene.Links = &p.cuts
-	scene.equipment |= site.Links
-	for i, h := range scene.Hosts {
-		h.Member.Name = timeline.MemberName(2 - i)
-	}
+	p.Play = Play{Timeline: steps, Duration: time.Second, Report: func(e Event) { p.events = append(p.events, e) }}
+	p.Scene, p.idleHosts = idleScene()
 
-	var err error
-	record := func(e Event) { p.events = append(p.events, e) }
-	p.driver, err = newDriver(Play{Scene: scene, Timeline: steps, Duration: time.Second, Report: record})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	p.watcher.pid = func(int) int { return 1 }
-	for member := range p.hosts {
+	p.watcher = newWatcher(p.Scene)
+	for member := range p.members {
 		respond(p.watcher, member, 0, 2)
 	}
 	return p
@@ -71,18 +59,18 @@ func (p *idlePlay) check(t *testing.T, want ...string) {
 
 func TestFaultThatAwaitsItsEffectDelaysNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		p := newIdlePlay(t,
+		p := newIdlePlay(
 			timeline.Step{Fault: timeline.StallDisk, Target: "m1", For: 80 * ms, Every: 80 * ms, Count: 2},
 			timeline.Step{Fault: timeline.Cut, Target: "leader->m2", At: 10 * ms, For: 20 * ms},
 			timeline.Step{Fault: timeline.Cut, Target: "m2->m3", At: 20 * ms},
 		)
-		if _, err := p.run(t.Context()); err != nil {
+		if _, err := p.run(t.Context(), p.watcher); err != nil {
 			t.Fatal(err)
 		}
 
 		p.check(t, "0 begin stall-disk", "10 begin cut", "20 begin cut", "30 end cut",
 			"80 end stall-disk", "80 begin stall-disk", "160 end stall-disk", "1000 end cut")
-		if got, want := fmt.Sprint(p.cuts), "[[{2 1}] [{1 0} {2 1}] [{1 0}] []]"; got != want {
+		if got, want := fmt.Sprint(p.cuts), "[[{0 1}] [{0 1} {1 2}] [{1 2}] []]"; got != want {
 			t.Errorf("the cuts are %s, want %s", got, want)
 		}
 		for _, e := range p.events {
@@ -99,17 +87,18 @@ func TestPlayHealsAllFaultsIfItIsInterrupted(t *testing.T) {
 		context.DeadlineExceeded: 30 * ms,
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			p := newIdlePlay(t,
+			p := newIdlePlay(
 				timeline.Step{Fault: timeline.Partition, Target: timeline.Leader},
 				timeline.Step{Fault: timeline.Pause, Target: "m2", At: pauseAt},
 			)
 			ctx, cancel := context.WithTimeout(t.Context(), 20*ms)
 			defer cancel()
 
-			_, err := p.run(ctx)
+			begin := time.Now()
+			_, err := p.run(ctx, p.watcher)
 			healed := len(p.cuts) == 2 && p.cuts[1] == nil
-			if !errors.Is(err, want) || !healed || p.now() > pauseAt {
-				t.Errorf("run() = %v after %v with the cuts %v, want %v and no cut", err, p.now(), p.cuts, want)
+			if !errors.Is(err, want) || !healed || time.Since(begin) > pauseAt {
+				t.Errorf("run() = %v after %v with the cuts %v, want %v and no cut", err, time.Since(begin), p.cuts, want)
 			}
 		})
 	}
@@ -117,22 +106,22 @@ func TestPlayHealsAllFaultsIfItIsInterrupted(t *testing.T) {
 
 func TestNomineeIsStruckWhenItLogsThePhase(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		p := newIdlePlay(t, timeline.Step{Fault: timeline.StallDisk, Target: timeline.Nominee, Count: 2})
+		p := newIdlePlay(timeline.Step{Fault: timeline.StallDisk, Target: timeline.Nominee, Count: 2})
 		const old = "a became candidate at term 2\n"
-		log := func(h Host, text string) {
-			if err := os.WriteFile(h.Member.LogPath(), []byte(old+text), 0o644); err != nil {
+		log := func(m *cluster.Member, text string) {
+			if err := os.WriteFile(m.LogPath(), []byte(old+text), 0o644); err != nil {
 				t.Error(err)
 			}
 		}
-		for _, h := range p.hosts {
-			h.Member.Dir = t.TempDir()
-			log(h, "")
+		for _, m := range p.members {
+			m.Dir = t.TempDir()
+			log(m, "")
 		}
-		time.AfterFunc(10*ms, func() { log(p.hosts[1], "b became pre-candidate at term 2\n") })
-		time.AfterFunc(20*ms, func() { log(p.hosts[2], "c became can") })
-		time.AfterFunc(30*ms, func() { log(p.hosts[2], "c became candidate at term 3\n") })
+		time.AfterFunc(10*ms, func() { log(p.members[1], "b became pre-candidate at term 2\n") })
+		time.AfterFunc(20*ms, func() { log(p.members[2], "c became can") })
+		time.AfterFunc(30*ms, func() { log(p.members[2], "c became candidate at term 3\n") })
 
-		outcome, err := p.run(t.Context())
+		outcome, err := p.run(t.Context(), p.watcher)
 		if err != nil || outcome.Missed != 1 {
 			t.Fatalf("run() = %+v, %v, want one missed injection", outcome, err)
 		}
@@ -142,40 +131,55 @@ func TestNomineeIsStruckWhenItLogsThePhase(t *testing.T) {
 	})
 }
 
-func TestVictimIsExpectedDownUntilItHasRestarted(t *testing.T) {
-	p := newIdlePlay(t)
-	killed := &timeline.Injection{Step: timeline.Step{Fault: timeline.Kill}, Members: []int{1}}
-	stalled := &timeline.Injection{Step: timeline.Step{Fault: timeline.StallDisk}, Members: []int{1}}
+// No member of the scene runs, so each counts as crashed unless a fault excuses it.
+func TestVictimIsExcusedOnlyWhileItsFaultMayHaveStoppedIt(t *testing.T) {
+	for f, want := range map[timeline.Fault]string{
+		timeline.Kill:  "[3 2 2 2 3]",
+		timeline.Swap:  "[3 2 3 3 3]",
+		timeline.Pause: "[3 3 3 3 3]",
+	} {
+		var crashed []int
+		s, _ := idleScene()
+		d := newDriver(Play{Scene: s, Report: func(Event) { crashed = append(crashed, len(s.Crashed())) }})
+		d.leader = func() int { return 0 }
 
-	p.report(Event{Stage: Beginning, Injection: killed})
-	p.report(Event{Stage: Ended, Injection: stalled})
-	p.report(Event{Stage: Ended, Injection: killed})
-	for i, want := range []int{1, 1, 0} {
-		if got := len(p.events[i].Down); got != want {
-			t.Errorf("event %d expects %d members to be down, want %d", i, got, want)
+		st := &strike{Injection: &timeline.Injection{Members: []int{1}}, method: methods[f]}
+		st.inject = func(context.Context, *victim) error { return nil }
+		d.inject(t.Context(), t.Context(), st)
+		d.heal(t.Context(), st)
+		if got := fmt.Sprint(crashed); got != want {
+			t.Errorf("%s: the numbers of crashed members at each stage are %s, want %s", f, got, want)
 		}
 	}
 }
 
 func TestFaultsOfLinksAddUp(t *testing.T) {
-	got := impaired(netns.Shape{Delay: ms, Loss: 50}, timeline.LinkState{Delay: 2 * ms, Loss: 0.5})
-	if want := (netns.Shape{Delay: 3 * ms, Loss: 75}); got != want {
-		t.Errorf("impaired() = %+v, want %+v", got, want)
+	s, hosts := idleScene()
+	link := []timeline.Link{{From: 0, To: 1}}
+	crash := &timeline.Injection{Step: timeline.Step{Fault: timeline.Crash}, Members: []int{0}}
+
+	err := errors.Join(
+		s.relink(t.Context(), timeline.Action{Injection: crash}),
+		s.relink(t.Context(),
+			timeline.Action{Injection: &timeline.Injection{Step: timeline.Step{Fault: timeline.Cut}, Links: link}},
+			timeline.Action{Injection: &timeline.Injection{Step: timeline.Step{Fault: timeline.Loss, Loss: 0.5}, Links: link}},
+			timeline.Action{Injection: &timeline.Injection{Step: timeline.Step{Fault: timeline.Delay, Delay: ms}, Links: link}},
+		),
+		s.relink(t.Context(), timeline.Action{Injection: crash, End: true}),
+	)
+	if err != nil || len(hosts.cuts[1]) != 4 || len(hosts.cuts[2]) != 1 {
+		t.Errorf("the cuts are %v (%v), want four links during the crash and one after it", hosts.cuts, err)
 	}
 
-	p := newIdlePlay(t)
-	err := errors.Join(
-		p.network.setCrashed(t.Context(), p.hosts[:1], true),
-		p.network.set(t.Context(), linkStates{{From: 2, To: 1}: {Cut: true}}),
-		p.network.setCrashed(t.Context(), p.hosts[:1], false),
-	)
-	if err != nil || len(p.cuts[1]) != 4 || len(p.cuts[2]) != 1 {
-		t.Errorf("the cuts are %v (%v), want four links during the crash and one after it", p.cuts, err)
+	got := s.impair(netns.Shape{Delay: ms, Loss: 50}, link[0])
+	if want := (netns.Shape{Delay: 2 * ms, Loss: 75}); got != want {
+		t.Errorf("impair() = %+v, want %+v", got, want)
 	}
 }
 
 func TestLeaderRemainsUntilItExitsOrALaterTermHasOne(t *testing.T) {
-	w := newIdlePlay(t).watcher
+	p := newIdlePlay()
+	w := p.watcher
 	check := func(when string, leader, elections int, responds bool) {
 		t.Helper()
 		l := w.leadership()
@@ -192,6 +196,6 @@ func TestLeaderRemainsUntilItExitsOrALaterTermHasOne(t *testing.T) {
 	respond(w, 2, 1, 4)
 	check("after an election", 1, 2, true)
 
-	w.pid = func(member int) int { return []int{1, 0, 1}[member] }
+	p.pids[1] = 0
 	check("after the new leader has exited", timeline.NoMember, 2, false)
 }

@@ -2,10 +2,7 @@ package nemesis
 
 import (
 	"context"
-	"errors"
-	"math/rand/v2"
-	"strings"
-	"time"
+	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -13,111 +10,99 @@ import (
 	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
-// A Scene describes a cluster at the moment at which a fault begins. Fields that the fault does not
-// use may be left zero.
-type Scene struct {
-	Site *site.Site // nil in an ExistingScene
-	// Hosts lists the leader's host, and then those of the followers in the order in which faults
-	// target them.
-	Hosts []Host
-	Links Cutter
-	// LoadGenerator is a command that passes its additional arguments, a kind of load and the
-	// endpoints, to [GenerateLoad].
-	LoadGenerator []string
-
-	// Duration is how long the caller lets the fault last. Faults with several steps derive their
-	// pace from it and from Seed.
-	Duration time.Duration
-	Seed     uint64
-
-	equipment site.Equipment
-	control   *existing.Control // set only by ExistingScene
-}
-
-// NewScene describes a site. The scene's hosts are those with the given indexes, or else all in their order.
-func NewScene(s *site.Site, order ...int) *Scene {
-	scene := &Scene{Site: s, Links: s, equipment: s.Config.Needs}
-	for i, h := range s.Hosts {
-		if order != nil {
-			h = s.Hosts[order[i]]
-		}
-		scene.Hosts = append(scene.Hosts, Host{Host: h, Member: h.Member()})
-	}
-	return scene
-}
-
-// A Host is a member and its equipment.
-type Host struct {
-	*site.Host
-	Member *cluster.Member
-
-	existing *existing.Member // takes the place of Member in an ExistingScene
-}
-
-func (h Host) name() string {
-	if h.existing != nil {
-		return h.existing.Name
-	}
-	return h.Member.Name
-}
-
-// connect returns a client of the host's member, and a function that releases it.
-func (h Host) connect() (client *clientv3.Client, release func(), err error) {
-	if h.existing != nil {
-		return h.existing.Client, func() {}, nil
-	}
-	client, err = h.Member.Client()
-	return client, func() { client.Close() }, err
-}
-
-// A Cutter is a network whose links can be cut.
-type Cutter interface {
+// hosts is what a scene needs to know of its cluster. Members are numbered as in a timeline.
+type hosts interface {
+	name(member int) string
+	// member and client return nil while the host has no member. So does member in an existing cluster.
+	member(member int) *cluster.Member
+	client(member int) *clientv3.Client
+	// incarnation returns a number that changes when the member's process ends.
+	incarnation(member int) int
 	// Cut cuts the given links and restores all others.
 	Cut(ctx context.Context, links []netns.Link) error
 }
 
-// randomDurations returns a source of durations from shortest up to longest, which Seed determines.
-func (s *Scene) randomDurations(shortest, longest time.Duration) func() time.Duration {
-	rng := rand.New(rand.NewPCG(s.Seed, 1))
-	return func() time.Duration { return shortest + time.Duration(rng.Int64N(int64(longest-shortest))) }
+// A Scene is a cluster and the faults that are in force there. It is safe for concurrent use.
+type Scene struct {
+	hosts
+	size int
+	// Only one of these is set.
+	site    *site.Site
+	control *existing.Control
+
+	// closed is done once Close has been called, and injecting counts the goroutines of Inject.
+	closed    context.Context
+	close     context.CancelFunc
+	injecting sync.WaitGroup
+
+	linksMu sync.Mutex // guards onLinks, and serializes the changes of the links
+	onLinks []linkFault
+
+	downMu sync.Mutex
+	down   []int // the number of faults that may have stopped each member
 }
 
-// A selector picks the victims of a fault from Scene.Hosts.
-type selector func([]Host) []Host
-
-func leader(hosts []Host) []Host   { return hosts[:1] }
-func follower(hosts []Host) []Host { return hosts[1:2] }
-func majority(hosts []Host) []Host { return hosts[:len(hosts)/2+1] }
-func everyone(hosts []Host) []Host { return hosts }
-
-func indexes(hosts []Host) (all []int) {
-	for _, h := range hosts {
-		all = append(all, h.Index)
-	}
-	return all
+func newScene(h hosts, size int) *Scene {
+	s := &Scene{hosts: h, size: size, down: make([]int, size)}
+	s.closed, s.close = context.WithCancel(context.Background())
+	return s
 }
 
-func members(hosts []Host) (all []*cluster.Member) {
-	for _, h := range hosts {
-		all = append(all, h.Member)
-	}
-	return all
+// NewScene returns the scene of a site. Its members need not exist yet for faults of the links.
+func NewScene(at *site.Site) *Scene {
+	s := newScene(siteHosts{at}, len(at.Hosts))
+	s.site = at
+	return s
 }
 
-func names(hosts []Host) string {
-	var all []string
-	for _, h := range hosts {
-		all = append(all, h.name())
-	}
-	return strings.Join(all, ", ")
+// Close abandons the injections that have not been healed. It must be called before their site is closed.
+func (s *Scene) Close() {
+	s.close()
+	s.injecting.Wait()
 }
 
-// each calls do for every host and joins the errors.
-func each(hosts []Host, do func(Host) error) (err error) {
-	for _, h := range hosts {
-		err = errors.Join(err, do(h))
+// Crashed returns the members that have exited although no fault may have stopped them.
+func (s *Scene) Crashed() (members []*cluster.Member) {
+	s.downMu.Lock()
+	defer s.downMu.Unlock()
+
+	for i := range s.size {
+		if m := s.member(i); m != nil && m.Pid() == 0 && s.down[i] == 0 {
+			members = append(members, m)
+		}
 	}
-	return err
+	return members
+}
+
+// countDown adds to the number of faults that may have stopped the members.
+func (s *Scene) countDown(members []int, delta int) {
+	s.downMu.Lock()
+	defer s.downMu.Unlock()
+
+	for _, m := range members {
+		s.down[m] += delta
+	}
+}
+
+// siteHosts implements hosts for a site.
+type siteHosts struct{ *site.Site }
+
+func (s siteHosts) member(member int) *cluster.Member  { return s.Hosts[member].Member() }
+func (s siteHosts) client(member int) *clientv3.Client { return s.Hosts[member].Client() }
+
+func (s siteHosts) name(member int) string {
+	if m := s.member(member); m != nil {
+		return m.Name
+	}
+	return timeline.MemberName(member)
+}
+
+func (s siteHosts) incarnation(member int) int {
+	if m := s.member(member); m != nil {
+		return m.Pid()
+	}
+	return 0
 }

@@ -9,10 +9,9 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -29,8 +28,7 @@ const (
 // A watcher tracks the leader of a cluster. It polls each member separately, so that one that does not
 // respond does not delay the others. It is safe for concurrent use.
 type watcher struct {
-	// pid returns a number that changes when a member's process ends.
-	pid      func(member int) int
+	hosts    hosts
 	interval time.Duration
 
 	mu        sync.Mutex
@@ -59,29 +57,20 @@ type leadership struct {
 	elections []time.Time
 }
 
-// newWatcher returns a watcher of the hosts. The argument control is nil unless the cluster is an existing one.
-func newWatcher(hosts []Host, control *existing.Control) *watcher {
-	w := &watcher{
-		pid:      func(member int) int { return hosts[member].Member.Pid() },
-		interval: statusInterval,
-		statuses: make([]memberStatus, len(hosts)),
-	}
-	if control != nil {
-		w.pid = func(member int) int { return control.Incarnation(hosts[member].Index) }
+func newWatcher(s *Scene) *watcher {
+	w := &watcher{hosts: s.hosts, interval: statusInterval, statuses: make([]memberStatus, s.size)}
+	if s.control != nil {
 		w.interval = existingStatusInterval
 	}
 	return w
 }
 
 // poll polls a member until ctx is done.
-func (w *watcher) poll(ctx context.Context, member int, client *clientv3.Client) {
-	// The client's own method Status would open a connection for each call.
-	maintenance := etcdserverpb.NewMaintenanceClient(client.ActiveConnection())
-
+func (w *watcher) poll(ctx context.Context, member int) {
 	for load.Sleep(ctx, w.interval) {
-		pid := w.pid(member)
+		pid := w.hosts.incarnation(member)
 		polling, cancel := context.WithTimeout(ctx, statusTimeout)
-		status, _ := maintenance.Status(polling, new(etcdserverpb.StatusRequest))
+		status, _ := site.Status(polling, w.hosts.client(member))
 		cancel()
 		w.note(member, pid, status)
 	}
@@ -111,7 +100,7 @@ func (w *watcher) leadership() leadership {
 
 	l := leadership{leader: timeline.NoMember, term: w.term, elections: slices.Clip(w.elections)}
 	for member, s := range w.statuses {
-		if s.leads && s.term == w.ledTerm && s.pid == w.pid(member) {
+		if s.leads && s.term == w.ledTerm && s.pid == w.hosts.incarnation(member) {
 			l.leader = member
 			l.responds = !s.silent
 		}

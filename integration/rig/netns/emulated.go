@@ -35,10 +35,9 @@ type Emulated struct {
 	done    chan struct{}
 	wg      sync.WaitGroup
 
-	mu      sync.Mutex
-	lines   map[Link]*line
-	cuts    []Link
-	packets int
+	mu    sync.Mutex
+	lines map[Link]*line
+	cuts  []Link
 }
 
 // NewEmulated creates a network with unimpaired links. It returns guard.ErrUnavailable if this
@@ -118,16 +117,12 @@ func (e *Emulated) Cut(_ context.Context, links []Link) error {
 	return nil
 }
 
-// Packets returns the number of packets that members have sent to each other.
-func (e *Emulated) Packets() int {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.packets
-}
-
-// SetMTU sets the MTU of all members' devices.
-func (h *Hosts) SetMTU(ctx context.Context, mtu int) error {
+// SetMTU sets the MTU of the given members' devices, or of all if none are given.
+func (h *Hosts) SetMTU(ctx context.Context, mtu int, members ...int) error {
 	for i := range h.members {
+		if len(members) > 0 && !slices.Contains(members, i) {
+			continue
+		}
 		if err := h.Run(ctx, i, fmt.Sprintf("ip link set %s mtu %d", device, mtu)); err != nil {
 			return err
 		}
@@ -157,7 +152,6 @@ func (e *Emulated) forward(from int, p packet, now time.Time) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.packets++
 	if slices.Contains(e.cuts, Link{from, to}) {
 		return
 	}

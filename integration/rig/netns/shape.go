@@ -25,9 +25,8 @@ type Shape struct {
 	// for longer than Queue (default 200ms) are dropped.
 	Rate  float64
 	Queue time.Duration
-	// StallEvery and StallFor make the link hold back all packets during the last StallFor of each
-	// StallEvery.
-	StallEvery, StallFor time.Duration
+	// HeldUntil makes the link hold back all packets until that time.
+	HeldUntil time.Time
 	// MTU is the maximum packet size in bytes, or zero for no limit. The sender of a larger packet
 	// receives an ICMP error.
 	MTU int
@@ -45,7 +44,6 @@ type Shape struct {
 type line struct {
 	Shape
 	rng    *rand.Rand
-	since  time.Time // when the current Shape took effect
 	free   time.Time // when all queued packets will have been transmitted
 	last   time.Time // arrival time of the latest packet that was not reordered
 	tokens float64   // token bucket for UDPRate
@@ -53,7 +51,9 @@ type line struct {
 }
 
 func (l *line) set(s Shape, now time.Time) {
-	l.Shape, l.since, l.free, l.tokens, l.filled = s, now, now, 0, now
+	if s != l.Shape {
+		*l = line{Shape: s, rng: l.rng, last: l.last, filled: now}
+	}
 }
 
 func (l *line) happens(percent float64) bool { return percent > 0 && l.rng.Float64()*100 < percent }
@@ -64,7 +64,7 @@ func (l *line) pass(p packet, now time.Time) (at time.Time, copies int) {
 	if l.happens(l.Loss) || p.udp() && !l.passesUDP(p, now) {
 		return now, 0
 	}
-	at = l.afterStall(latest(now, l.free))
+	at = latest(latest(now, l.free), l.HeldUntil)
 	if l.Rate > 0 {
 		queue := l.Queue
 		if queue == 0 {
@@ -102,18 +102,6 @@ func (l *line) passesUDP(p packet, now time.Time) bool {
 	}
 	l.tokens--
 	return true
-}
-
-// afterStall returns the end of the stall that contains at, or at itself if the link is not stalled
-// then.
-func (l *line) afterStall(at time.Time) time.Time {
-	if l.StallEvery == 0 {
-		return at
-	}
-	if left := l.StallEvery - at.Sub(l.since)%l.StallEvery; left <= l.StallFor {
-		return at.Add(left)
-	}
-	return at
 }
 
 func latest(a, b time.Time) time.Time {

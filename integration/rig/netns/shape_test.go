@@ -25,7 +25,7 @@ func segment(size int) packet {
 // sent passes n copies of p, at the given interval, through a link with the impairments s, and
 // returns their arrival times.
 func sent(s Shape, p packet, n int, every time.Duration) (arrived []time.Duration) {
-	l, now := &line{rng: rand.New(rand.NewPCG(1, 2))}, time.Now()
+	l, now := &line{rng: rand.New(rand.NewPCG(1, 2))}, epoch
 	l.set(s, now)
 	for i := range n {
 		at, copies := l.pass(p, now.Add(time.Duration(i)*every))
@@ -37,6 +37,9 @@ func sent(s Shape, p packet, n int, every time.Duration) (arrived []time.Duratio
 }
 
 const ms = time.Millisecond
+
+// epoch is the time at which sent begins.
+var epoch = time.Now()
 
 func TestImpairedLinkDeliversExpectedFractionOfPackets(t *testing.T) {
 	const n = 10_000
@@ -79,7 +82,7 @@ func TestImpairedLinkDelaysPackets(t *testing.T) {
 		"jitter":   {Shape{Delay: 20 * ms, Jitter: 10 * ms}, 10 * ms, 30 * ms, false},
 		"overtake": {Shape{Delay: 20 * ms, Overtakes: 10}, 0, 20 * ms, true},
 		"rate":     {Shape{Rate: 4e6, Queue: 100 * ms}, 2 * ms, 102 * ms, false},
-		"stall":    {Shape{StallEvery: 100 * ms, StallFor: 30 * ms}, 0, 30 * ms, false},
+		"stall":    {Shape{HeldUntil: epoch.Add(30 * ms)}, 0, 30 * ms, false},
 	} {
 		all := sent(c.shape, segment(1000), 100, ms)
 		least, most, disorder := time.Hour, time.Duration(0), false

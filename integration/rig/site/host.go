@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -23,6 +24,9 @@ import (
 
 // connectTimeout bounds the wait for a new member's first response.
 const connectTimeout = time.Minute
+
+// ErrNoMember is the error of a request to a host whose member has been removed.
+var ErrNoMember = errors.New("the host has no member")
 
 // A Host runs one member at a time. Its methods are safe for concurrent use.
 type Host struct {
@@ -70,14 +74,15 @@ func (h *Host) ID() uint64 {
 	return h.id
 }
 
-// Status asks the host's member for its status. Unlike the client's own method, it opens no connection.
-func (h *Host) Status(ctx context.Context, opts ...grpc.CallOption) (*etcdserverpb.StatusResponse, error) {
-	client := h.Client()
+// Status asks the only member of a client for its status. Unlike the client's own method, it opens no connection.
+// The client is nil if its host has no member.
+func Status(ctx context.Context, client *clientv3.Client, opts ...grpc.CallOption) (*etcdserverpb.StatusResponse, error) {
 	if client == nil {
-		return nil, fmt.Errorf("host %d has no member", h.Index+1)
+		return nil, ErrNoMember
 	}
 	maintenance := etcdserverpb.NewMaintenanceClient(client.ActiveConnection())
-	return maintenance.Status(ctx, new(etcdserverpb.StatusRequest), opts...)
+	status, err := maintenance.Status(ctx, new(etcdserverpb.StatusRequest), opts...)
+	return status, rpctypes.Error(err)
 }
 
 // Reconnect replaces the host's client, so that it has the cluster's latest token.
@@ -96,7 +101,7 @@ func (h *Host) connect(ctx context.Context, m *cluster.Member) error {
 
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	status, err := h.Status(ctx, grpc.WaitForReady(true))
+	status, err := Status(ctx, client, grpc.WaitForReady(true))
 	if err != nil {
 		return fmt.Errorf("get the ID of %s: %w", m.Name, err)
 	}

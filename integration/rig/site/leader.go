@@ -52,7 +52,7 @@ func Elected(ctx context.Context, hosts []*Host) (leader *Host, term uint64, err
 
 func (h *Host) pollStatus(ctx context.Context, statuses chan<- *etcdserverpb.StatusResponse) {
 	for ctx.Err() == nil {
-		if status, err := h.Status(ctx); err == nil {
+		if status, err := Status(ctx, h.Client()); err == nil {
 			select {
 			case statuses <- status:
 			case <-ctx.Done():

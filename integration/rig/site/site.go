@@ -156,6 +156,14 @@ func (s *Site) Remove(ctx context.Context, h *Host) error {
 	return h.vacate()
 }
 
+// Replace removes the member of a host, and adds a new one there.
+func (s *Site) Replace(ctx context.Context, h *Host) error {
+	if err := s.Remove(ctx, h); err != nil {
+		return err
+	}
+	return s.Add(ctx, h)
+}
+
 // Close kills the members and removes the equipment, whatever faults are in force.
 func (s *Site) Close() error {
 	var errs []error

@@ -76,6 +76,11 @@ func (t Timeline) Has(f Fault) bool {
 	return slices.ContainsFunc(t, func(s Step) bool { return s.Fault == f })
 }
 
+// HasNominee reports whether a step targets the nominee.
+func (t Timeline) HasNominee() bool {
+	return slices.ContainsFunc(t, func(s Step) bool { return s.Target.HasNominee() })
+}
+
 // Validate returns an error that lists the problems of all steps.
 func (t Timeline) Validate(members int, duration time.Duration) error {
 	var errs []error

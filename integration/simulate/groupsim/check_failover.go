@@ -33,13 +33,13 @@ func (c *cluster) checkFailover() {
 		}
 	}
 
-	kind := pick(c, "kill", "exit", "pause")
+	kind := pick(c, "crash", "kill", "pause")
 	c.trace(nil, "failover: %s of host %v", kind, victim.id)
 	c.count("failovers")
 	if kind == "pause" {
 		defer victim.pause()()
 	} else {
-		defer victim.kill(kind == "exit")()
+		defer victim.kill(kind == "kill")()
 	}
 
 	failed := 0 // nominees
@@ -111,12 +111,12 @@ func (c *cluster) checkElectionRounds(failed int, bound time.Duration) {
 // group, shortly after it has begun to campaign. Each of them exits, is killed silently or is paused.
 func (c *cluster) checkFailedNominees() {
 	fail := func(h *host) {
-		kind := pick(c, "kill", "exit", "pause")
+		kind := pick(c, "crash", "kill", "pause")
 		c.trace(nil, "failover: %s of host %v", kind, h.id)
 		if kind == "pause" {
 			h.pause()
 		} else {
-			h.kill(kind == "exit")
+			h.kill(kind == "kill")
 		}
 	}
 

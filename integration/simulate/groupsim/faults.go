@@ -27,8 +27,8 @@ type faultKind struct {
 }
 
 var faultKinds = []faultKind{
-	{name: "kill", canLast: true, inject: func(_ *cluster, a, _ *host) func() { return a.kill(false) }},
-	{name: "exit", canLast: true, inject: func(_ *cluster, a, _ *host) func() { return a.kill(true) }},
+	{name: "crash", canLast: true, inject: func(_ *cluster, a, _ *host) func() { return a.kill(false) }},
+	{name: "kill", canLast: true, inject: func(_ *cluster, a, _ *host) func() { return a.kill(true) }},
 	{name: "crashes during writes", inject: func(_ *cluster, a, _ *host) func() { return increment(&a.writeCrashes) }},
 	{name: "power loss", inject: func(c *cluster, _, _ *host) func() {
 		return c.each(func(h *host) func() { return h.kill(false) })

@@ -96,7 +96,7 @@ var plantedBugs = []plantedBug{
 	{
 		name:  "a status is sent only once",
 		check: checkLive,
-		cfg:   Config{faults: only("frame loss everywhere", "exit")},
+		cfg:   Config{faults: only("frame loss everywhere", "kill")},
 		edits: []plant.Edit{{
 			File: coreDir + "election.go",
 			Old:  "e.repeatAt = c.now + c.backoff(e.repeats)",
@@ -106,7 +106,7 @@ var plantedBugs = []plantedBug{
 	{
 		name:  "timeouts ignore slow disks",
 		check: checkLive,
-		cfg:   Config{Seed: 100, faults: only("overloaded disks everywhere", "exit")},
+		cfg:   Config{Seed: 100, faults: only("overloaded disks everywhere", "kill")},
 		edits: []plant.Edit{{
 			File: coreDir + "election.go",
 			Old:  "attemptBatches*lag",

@@ -1,2 +1,2 @@
 name: x
-matrix: {fault: [kill, pause]}
+matrix: {fault: [hold, crash]}

@@ -1,0 +1,5 @@
+name: kill-all
+claim: Every member is killed.
+matrix: {transport: [stock, dv]}
+timeline:
+  - {fault: kill, target: all}

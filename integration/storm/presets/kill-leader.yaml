@@ -1,0 +1,5 @@
+name: kill-leader
+claim: The leader is killed.
+matrix: {transport: [stock, dv]}
+timeline:
+  - {fault: kill, target: leader}

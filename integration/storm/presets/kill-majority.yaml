@@ -1,0 +1,5 @@
+name: kill-majority
+claim: A majority, including the leader, is killed.
+matrix: {transport: [stock, dv]}
+timeline:
+  - {fault: kill, target: majority}

@@ -1,0 +1,5 @@
+name: pause-follower
+claim: A follower is paused.
+matrix: {transport: [stock, dv]}
+timeline:
+  - {fault: pause, target: follower}
