@@ -15,11 +15,8 @@ import (
 const (
 	// minSessionTTL lets a session survive one renewal that runs into etcd's request timeout of 7 s.
 	minSessionTTL = 15 * time.Second
-	// toleratedWaves is how many more failed requests per client etcd-dv may have than stock etcd
-	// before the difference counts as a regression. Clients tend to fail all at once, for example
-	// when an outage ends just after their timeout instead of just before it, so single requests
-	// are not independent samples.
-	toleratedWaves = 2
+	// sharedSessions is the number of sessions of each member's first client.
+	sharedSessions = 40
 	// termsSignificance is the significance level of the statistical test for whether etcd-dv
 	// starts more raft terms than stock etcd. Reaching it takes 8 terms against none, 11 against 1,
 	// or 18 against 5.
@@ -52,6 +49,28 @@ func (a *Availability) add(b Availability) {
 	a.Terms += b.Terms
 }
 
+// Margin describes MoreLost and MoreFailed for reports.
+const Margin = "lost sessions: no more than stock etcd, or 110 % if it loses over 400\n" +
+	"failed requests: at most 125 % of stock etcd's, or 6 more for each member"
+
+// MoreLost reports whether etcd-dv has lost more sessions than the margin allows.
+func (a Availability) MoreLost(stock Availability) bool {
+	// Only a crowded stream has this many sessions. How many of them expire is a race.
+	const crowd = 400
+	if stock.Lost > crowd {
+		return a.Lost > stock.Lost+stock.Lost/10
+	}
+	return a.Lost > stock.Lost
+}
+
+// MoreFailed reports whether more requests have failed with etcd-dv than the margin allows.
+func (a Availability) MoreFailed(stock Availability, members int) bool {
+	// Clients tend to fail all at once, for example when an outage ends just after their timeout instead of just
+	// before it, so single requests are not independent samples.
+	const toleratedWaves = 2
+	return a.Failed > stock.Failed+max(stock.Failed/4, toleratedWaves*workload.ClientsPerMember*members)
+}
+
 // measureAvailability counts, for each fault, the total and the failed requests and sessions of the
 // clients that ran during it.
 func (r *Results) measureAvailability(ops []*history.Op) {
@@ -79,7 +98,7 @@ type tally struct{ dv, stock Availability }
 // reports an anomaly if etcd-dv
 //
 //   - lost more sessions than stock etcd during any fault,
-//   - failed at least twice as many requests, or
+//   - failed more requests than the [Margin] allows, or
 //   - started more terms than chance explains, during faults that spare the leader or hit all
 //     members.
 //
@@ -100,7 +119,7 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 		}
 		compared++
 		ours, theirs := dv.Faults[i].Availability, stock.Faults[i].Availability
-		if ours.Lost > theirs.Lost {
+		if ours.MoreLost(theirs) {
 			c.AddAnomaly("lost-sessions", nil, "%s at %.1f s: etcd-dv lost %d of %d sessions, stock etcd %d", f.Name(),
 				dv.Faults[i].Begin.Seconds(), ours.Lost, ours.Sessions, theirs.Lost)
 		}
@@ -113,7 +132,7 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 		}
 	}
 	for _, name := range groups {
-		tallies[name].check(&c, name, t.Members*workload.ClientsPerMember)
+		tallies[name].check(&c, name, t.Members)
 	}
 	sum := tallies[allNemeses]
 	c.Note = fmt.Sprintf("etcd-dv vs. stock etcd in %s: %s vs. %d, %s vs. %d, %s vs. %d",
@@ -126,9 +145,10 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 	return c
 }
 
-func (t *tally) check(c *workload.Result, name string, clients int) {
-	if ours, theirs := t.dv.Failed, t.stock.Failed; ours >= 2*theirs && ours-theirs > toleratedWaves*clients {
-		c.AddAnomaly("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd", name, ours, theirs)
+func (t *tally) check(c *workload.Result, name string, members int) {
+	if t.dv.MoreFailed(t.stock, members) {
+		c.AddAnomaly("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd",
+			name, t.dv.Failed, t.stock.Failed)
 	}
 
 	// If both clusters begin terms at the same rate, each term is as likely to belong to one as to the other.

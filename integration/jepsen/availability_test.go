@@ -50,7 +50,9 @@ func TestAvailabilityComparisonFindsRegressionsAndToleratesNoise(t *testing.T) {
 		},
 
 		{"twice the failures", []trial{{"pause follower", a{Failed: 40}, a{Failed: 20}}}, "failed-requests"},
-		{"almost twice the failures", []trial{{"pause follower", a{Failed: 39}, a{Failed: 20}}}, ""},
+		{"a quarter more failures", []trial{{"pause follower", a{Failed: 125}, a{Failed: 100}}}, ""},
+		{"over a quarter more", []trial{{"pause follower", a{Failed: 126}, a{Failed: 100}}}, "failed-requests"},
+		{"one more of all sessions", []trial{{"bridge follower", a{Lost: 378}, a{Lost: 377}}}, "lost-sessions"},
 		{"two waves of failures", []trial{{"pause follower", a{Failed: 18}, a{}}}, ""},
 		{"more than two waves", []trial{{"pause follower", a{Failed: 19}, a{}}}, "failed-requests"},
 		{

@@ -79,7 +79,7 @@ type Outcome struct {
 	// Problem says which of these failed first. It is empty if the history ends before a failure.
 	// Unless Done is set, Healed and Recovered are only the times at which the attempts ended.
 	Problem string `json:"problem,omitempty"`
-	// Availability includes counts of requests and sessions only if Test.Availability is set.
+	// Availability includes counts of requests and sessions only with Test.Availability or Test.Pair.
 	Availability Availability `json:"availability"`
 }
 
@@ -185,6 +185,9 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 	}
 
 	r.Checkers = workload.Check(ctx, t.Config, ops)
+	if t.Pair != nil {
+		r.Checkers = append(r.Checkers, workload.CheckRenewals(ops))
+	}
 	if t.Existing != nil {
 		r.Checkers = append(r.Checkers, r.checkExisting(t, ops)...)
 		r.Elections = findElections(ops)

@@ -76,7 +76,7 @@ func (t *Test) restoredDirectories() (n int) {
 			n++
 		}
 	}
-	if t.Scenario != nil && t.Scenario.Timeline.Has(timeline.RestoreDirectory) {
+	if len(t.Schedule) == 0 && t.steps().Has(timeline.RestoreDirectory) {
 		// A step may strike any number of members.
 		return math.MaxInt
 	}

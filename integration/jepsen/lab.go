@@ -84,6 +84,14 @@ func (t *Test) site() site.Config {
 	if t.Transport == Stock {
 		cfg.Server, cfg.Other = cfg.Other, cfg.Server
 	}
+	if t.Pair != nil {
+		// The loads are sized to keep a member with two CPUs busy.
+		cfg.Cluster.Env = map[string]string{"GOMAXPROCS": "2"}
+		cfg.Cluster.StopTimeout = pairStopTimeout
+	}
+	if t.Transport == Stock && !t.swaps() {
+		cfg.Other = cfg.Server
+	}
 	if t.Scenario != nil {
 		cfg.RTT = t.Scenario.RTT
 		cfg.Distances = t.Scenario.Distances
@@ -91,11 +99,9 @@ func (t *Test) site() site.Config {
 	return cfg
 }
 
-func (l *lab) client(i int) workload.Client { return ClientOf(l.Hosts[i]) }
-
-// ClientOf returns the client of a host's member, or the zero value while the host has none.
-func ClientOf(h *site.Host) workload.Client {
-	if m, client := h.Current(); m != nil {
+// client returns the client of a host's member, or the zero value while the host has none.
+func (l *lab) client(host int) workload.Client {
+	if m, client := l.Hosts[host].Current(); m != nil {
 		return workload.Client{Client: client, Member: m.Name}
 	}
 	return workload.Client{}
@@ -103,8 +109,8 @@ func ClientOf(h *site.Host) workload.Client {
 
 // clients returns the client of each host.
 func (l *lab) clients() (all []workload.Client) {
-	for _, h := range l.Hosts {
-		all = append(all, ClientOf(h))
+	for i := range l.Hosts {
+		all = append(all, l.client(i))
 	}
 	return all
 }

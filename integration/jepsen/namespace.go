@@ -96,9 +96,9 @@ func makeTempDir() (dir string, inUse *os.File, remove func(), err error) {
 	}, nil
 }
 
-// SetUpNamespace prepares the namespaces of the child process that [Run] has started. It returns a
+// setUpNamespace prepares the namespaces of the child process that [Run] has started. It returns a
 // temporary directory, which Run removes.
-func SetUpNamespace() (tmp string, err error) {
+func setUpNamespace() (tmp string, err error) {
 	tmp = os.Getenv(namespaceEnv)
 	if tmp == "" {
 		return "", errors.New("this command is internal: run raftdv-lab jepsen instead")

@@ -134,12 +134,16 @@ func (d *disturber) inject(ctx context.Context, f *Fault, number int) bool {
 		load.Sleep(ctx, f.For)
 	}
 
+	return d.heal(f.Name(), injection) && started
+}
+
+// heal heals an injection, which may be nil, and reports whether that has succeeded.
+func (d *disturber) heal(name string, injection *nemesis.Injection) bool {
 	d.inspect()
-	healed := d.record(opHeal, f.Name(), func(v *history.Value) (err error) {
+	return d.record(opHeal, name, func(v *history.Value) (err error) {
 		v.Observed, err = injection.Heal()
 		return err
 	})
-	return started && healed
 }
 
 // stageOps holds the operations that stand for the stages of an injection.

@@ -42,7 +42,7 @@ func TestPairsReportPlantedBugs(t *testing.T) {
 			flags: "--unsafe-no-fsync",
 			args:  "--conditions slow-disk --events none",
 			code:  2,
-			want:  []string{"| UNKNOWN", "did not take effect"},
+			want:  []string{"| UNKNOWN", "no fsync call"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

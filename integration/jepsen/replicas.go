@@ -71,17 +71,6 @@ func digestsOf(ctx context.Context, clients []workload.Client, final bool) (dige
 	return digests, err
 }
 
-// CompareReplicas verifies that the members of the given clients have the same hash at a recent revision.
-func CompareReplicas(ctx context.Context, clients []workload.Client) workload.Result {
-	digests, err := digestsOf(ctx, clients, false)
-	op := &history.Op{Process: history.Nemesis, F: opCompare, Type: history.OK, Value: history.Value{Digests: digests}}
-	if err != nil {
-		op.Type = history.Info
-		op.Error = err.Error()
-	}
-	return checkReplicas([]*history.Op{op})
-}
-
 // outliers returns the indexes of the digests that no majority shares.
 func outliers(digests []history.Digest) (indexes []int) {
 	for i, d := range digests {

@@ -58,7 +58,7 @@ type recorder struct {
 // process that [Run] starts. Misbehavior of the cluster is recorded in the history and is not
 // returned as an error.
 func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) {
-	tmp, err := SetUpNamespace()
+	tmp, err := setUpNamespace()
 	if err != nil {
 		return err
 	}
@@ -89,6 +89,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 		leader:   r.leader,
 		inspect:  r.recordCrashes,
 	}
+	defer r.faults.scene.Close()
 	if err := r.warmUp(ctx); err != nil {
 		return err
 	}
@@ -102,16 +103,20 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	r.load = workload.New(r.test.Config, r.history, r.client)
 	r.load.Roaming = r.roaming
 	clients.Go(func() { r.load.Run(ctx, stop) })
-	if r.test.Scenario != nil {
+	switch {
+	case r.test.Pair != nil:
+		clients.Go(func() { r.load.RenewLate(ctx, stop) })
+		err = r.runPair(ctx)
+	case r.test.Scenario != nil:
 		r.play(ctx)
-	} else if r.runSchedule(ctx) {
+	case r.runSchedule(ctx):
 		load.Sleep(ctx, r.test.TimeLimit-r.history.Now())
 	}
 	close(stop)
 	clients.Wait()
 	r.recordCrashes()
 	r.compare(ctx, "")
-	return errors.Join(r.history.Err(), ctx.Err())
+	return errors.Join(err, r.history.Err(), ctx.Err())
 }
 
 func (r *run) warmUp(ctx context.Context) error {
@@ -183,10 +188,19 @@ func (r *run) awaitRecovery(ctx context.Context, fault string) bool {
 
 // startCohort starts the group of clients that measures availability during the next fault.
 func (r *run) startCohort(ctx context.Context, number int) (cohort *workload.Cohort, err error) {
-	cfg := workload.CohortConfig{Number: number, User: authUser, Password: authPassword, SessionTTL: r.test.sessionTTL()}
-	for _, m := range r.Members() {
-		cfg.Endpoints = append(cfg.Endpoints, workload.Endpoint{Member: m.Name, URL: m.ClientURL})
+	cfg := workload.CohortConfig{
+		Number:     number,
+		User:       authUser,
+		Password:   authPassword,
+		SessionTTL: r.test.sessionTTL(),
+		Deadline:   workload.PatientDeadline,
 	}
+	for _, m := range r.Members() {
+		home := workload.Endpoint{Member: m.Name, URL: m.ClientURL}
+		cfg.Endpoints = append(cfg.Endpoints, home)
+		cfg.Applications = append(cfg.Applications, workload.OrdinaryClients(home, sharedSessions)...)
+	}
+
 	err = retry(ctx, recoverTimeout, func(context.Context) (err error) {
 		// The clients are used after this retried call returns and its context ends, so pass the
 		// outer context.

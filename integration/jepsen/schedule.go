@@ -132,6 +132,9 @@ func (t *Test) steps() (all timeline.Timeline) {
 	if t.Scenario != nil {
 		return t.Scenario.Timeline
 	}
+	if t.Pair != nil {
+		return slices.Concat(t.Pair.Steps(t.Members))
+	}
 	for _, k := range t.kinds() {
 		all = append(all, k.Timeline(t.Members)...)
 	}

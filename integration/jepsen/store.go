@@ -47,7 +47,12 @@ func (s Store) Create(t *Test, at time.Time) (dir string, err error) {
 	// The link is optional. Another command may have created it, or the file system may not support
 	// links.
 	_ = os.Symlink(within, link)
-	return dir, errors.Join(WriteJSON(filepath.Join(dir, asRunFile), t), WriteJSON(filepath.Join(dir, testFile), t))
+	return dir, WriteTest(dir, t)
+}
+
+// WriteTest writes the description of a test to its directory.
+func WriteTest(dir string, t *Test) error {
+	return errors.Join(WriteJSON(filepath.Join(dir, asRunFile), t), WriteJSON(filepath.Join(dir, testFile), t))
 }
 
 // An Entry is a test in a store. Results is nil if the test has not been checked.

@@ -55,6 +55,8 @@ type Test struct {
 	Schedule []Fault `json:"schedule"`
 	// Scenario, if not nil, takes the place of Nemeses, Interval and Schedule.
 	Scenario *Scenario `json:"scenario,omitempty"`
+	// So does Pair.
+	Pair *Pair `json:"pair,omitempty"`
 	// Existing, if not nil, is the cluster to test. There are then neither flags nor binaries.
 	Existing *Existing `json:"existing,omitempty"`
 	// Binaries maps each transport that Transports returns to its server binary.
@@ -98,8 +100,9 @@ func (t *Test) Transports() []string {
 	return []string{t.Transport}
 }
 
+// swaps reports whether members change their server. In the baseline of a pair, stock etcd replaces itself.
 func (t *Test) swaps() bool {
-	return t.steps().Has(timeline.Swap)
+	return t.steps().Has(timeline.Swap) && (t.Pair == nil || t.Transport == DV)
 }
 
 // Validate returns an error that lists every invalid setting by the name of its flag.
@@ -124,7 +127,7 @@ func (t *Test) Validate() error {
 	for _, name := range t.Nemeses {
 		errs = append(errs, t.validateNemesis(name))
 	}
-	add(t.Scenario == nil && t.needs().Has(site.FreezableDisks) && t.steps().Has(timeline.FullDisk),
+	add(len(t.Nemeses) > 0 && t.needs().Has(site.FreezableDisks) && t.steps().Has(timeline.FullDisk),
 		"a frozen and a full disk need different disks: remove one from --nemesis")
 	add(len(t.Workloads) == 0, "--workload: specify one or more of %s", strings.Join(workload.Names(), ", "))
 	add(t.Concurrency < 1 || t.Concurrency > maxConcurrency, "invalid --concurrency of %d clients: use 1 to %d",
@@ -137,6 +140,8 @@ func (t *Test) Validate() error {
 	switch {
 	case t.Existing != nil:
 		errs = append(errs, t.Existing.validate(t))
+	case t.Pair != nil:
+		errs = append(errs, t.Pair.validate(t))
 	case t.Scenario != nil:
 		errs = append(errs, t.Scenario.validate(t))
 	default:
@@ -175,6 +180,9 @@ func (t *Test) Name() string {
 	faults := some(t.Nemeses, Nemeses())
 	if t.Scenario != nil {
 		faults = t.Scenario.dirName()
+	}
+	if t.Pair != nil {
+		faults = t.Pair.Condition + "+" + t.Pair.Event
 	}
 	if t.Existing != nil {
 		faults = "existing-" + faults
@@ -229,6 +237,11 @@ func (t *Test) faultArgs() string {
 // Command returns a command line that runs the same test again. If ComparedWith is set, the command
 // also runs the test of etcd-dv.
 func (t *Test) Command() string {
+	if p := t.Pair; p != nil {
+		const format = "raftdv-lab jepsen pairs --conditions=%s --events=%s --members=%d"
+		return fmt.Sprintf(format, p.Condition, p.Event, t.Members) + t.Flags.With(t.ComparedWith).Suffix()
+	}
+
 	command := fmt.Sprintf("raftdv-lab jepsen %s --workload %s --rate %v --concurrency %d --ops-per-key %d --seed %d",
 		t.clusterArgs(), strings.Join(t.Workloads, ","), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
 	if t.Serializable {

@@ -32,8 +32,8 @@ func (t *Test) ChosenFlags() Flags {
 
 // effectiveFlags returns the tool's own tunables, overridden by the chosen flags.
 func (t *Test) effectiveFlags() Flags {
-	if t.Existing != nil {
-		return nil
+	if t.Existing != nil || t.Pair != nil {
+		return t.Flags
 	}
 	return frequentSnapshotFlags.With(t.ChosenFlags())
 }

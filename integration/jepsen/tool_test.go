@@ -256,7 +256,7 @@ func TestBadArgumentsAreUsageErrors(t *testing.T) {
 		"--check-memory much":                "2GiB",
 		"test":                               "unknown command",
 		"--assert":                           "specify a --nemesis", "--assert --transport dv": "both",
-		"pairs --events hail": "pause, cut", "pairs --parallel 0": "--parallel", "pairs --dv nowhere": "--dv",
+		"pairs --events hail": "is unknown", "pairs --parallel 0": "--parallel", "pairs --dv nowhere": "--dv",
 		"-- --dv-typo=1": "--dv-typo is unknown", "-- --election-timeout=1": "5 times", "-- --name=x": "--name",
 		"pairs -- --typo": "not defined: -typo", "--transport stock -- --dv-drain=on": "only stock",
 		"--scenario x --members 5": "--members conflicts", "--scenario x": "no such file", "--where a=b": "--scenario",

@@ -94,7 +94,7 @@ of raftdv-lab storm. Each cell of its matrix is one test. See docs/research/scen
 
 With --assert, the same fault schedule runs on etcd-dv and on stock etcd, with ordinary
 clientv3 applications in addition to the workloads. The test is invalid if etcd-dv loses a
-session that stock etcd keeps, fails twice as many requests, or holds unnecessary elections.
+session that stock etcd keeps, fails clearly more requests, or holds unnecessary elections.
 
 The exit codes match those of Jepsen: 0 valid, 1 invalid, 2 unknown, and 255 if the tool
 crashed or could not run. If both transports run, the verdict of dv determines the exit

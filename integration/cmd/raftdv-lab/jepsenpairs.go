@@ -57,13 +57,6 @@ because a fault had no effect.`,
 	cli.Complete(cmd, "conditions", pairs.Conditions()...)
 	cli.Complete(cmd, "events", pairs.Events()...)
 	cli.Complete(cmd, "members", "3", "5")
-
-	cmd.AddCommand(&cobra.Command{
-		Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return pairs.RunInNamespace(cmd.Context(), args[0], cmd.OutOrStdout())
-		},
-	})
 	return cmd
 }
 
@@ -90,6 +83,9 @@ func (o *pairsOptions) run(cmd *cobra.Command, args []string) error {
 	if err := tryMemberFlags(cmd.Context(), both); err != nil {
 		return err
 	}
+	if err := o.selection.Check(cells); err != nil {
+		return cli.Usage(err)
+	}
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -103,7 +99,7 @@ func (o *pairsOptions) run(cmd *cobra.Command, args []string) error {
 		Store:    o.common.store,
 		Resume:   o.common.resume,
 		Parallel: o.parallel,
-		Inside:   []string{self, "jepsen", "pairs", "inside"},
+		Inside:   []string{self, "jepsen", "inside"},
 		Progress: out,
 	}
 	fmt.Fprintf(out, "Cells to run: %d. Figures are etcd-dv:stock, and (!) marks one beyond its margin.\n", len(cells))

@@ -1,14 +1,14 @@
 package pairs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen"
-	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/storm/presets"
 )
 
@@ -20,8 +20,6 @@ type condition struct {
 	early bool
 	// heavy means that the outcome depends on the CPUs, so that a run must have the machine to itself.
 	heavy bool
-	// blocksApply means that a member stops applying entries.
-	blocksApply bool
 	// withFive means that the default matrix also tests five members.
 	withFive bool
 	// leaderSessions is the number of sessions that an additional client keeps alive over one stream to
@@ -42,10 +40,16 @@ type event struct {
 }
 
 const (
-	overload      = "overload"
 	stalledApply  = "stalled-apply"
 	stockVoter    = "stock-voter"
 	memberChanges = "member-changes"
+
+	// warmUp is the least time from the start of the cluster to the event. A member of etcd-dv is slow
+	// to suspect its peers for its first three seconds.
+	warmUp = 3500 * time.Millisecond
+	// aftermath is how long the condition holds after the event has begun. A session that is no longer
+	// renewed is lost within that time, since clientv3 checks its deadlines once per second.
+	aftermath = jepsen.PairTTL + 1500*time.Millisecond
 
 	// etcd refuses member changes until its peers have been connected for healthInterval.
 	healthInterval = 5 * time.Second
@@ -59,9 +63,9 @@ var conditions = []condition{
 	{name: "watchers", heavy: true, leaderSessions: 500},
 	{name: "leases", leaderSessions: 1000},
 	{name: "cpu-limit", heavy: true, withFive: true, leaderSessions: 1000},
-	{name: overload, heavy: true},
-	{name: "defrag", blocksApply: true},
-	{name: stalledApply, blocksApply: true, withFive: true},
+	{name: "overload", heavy: true},
+	{name: "defrag"},
+	{name: stalledApply, withFive: true},
 	{name: "slow-disk-leader"},
 	{name: "no-new-connections", minUptime: rafthttpGone},
 	{name: "packet-loss"},
@@ -123,27 +127,36 @@ func (c Cell) event() event {
 	return event{name: c.Event, lasts: time.Second}
 }
 
-// steps returns the timelines of the condition and of the event.
-func (c Cell) steps() (condition, event timeline.Timeline) {
-	return presets.Named(c.Condition).Timeline(c.Members), presets.Named(c.Event).Timeline(c.Members)
+// test returns the test of the cell on one system, without its flags and binaries.
+func (c Cell) test(transport string, seed uint64) *jepsen.Test {
+	condition, event := c.condition(), c.event()
+	pair := &jepsen.Pair{
+		Condition:      c.Condition,
+		Event:          c.Event,
+		Early:          condition.early,
+		LeaderSessions: condition.leaderSessions,
+		At:             max(warmUp, event.minUptime, condition.minUptime),
+		For:            event.lasts,
+		Aftermath:      aftermath + event.extraTime,
+	}
+
+	// The workloads are light, so that they do not become a condition themselves.
+	workloads := workload.Config{
+		Workloads:   []string{"register", "append", "set"},
+		Rate:        50,
+		Concurrency: 2 * c.Members,
+		Members:     c.Members,
+		OpsPerKey:   100,
+		Seed:        seed,
+	}
+	return &jepsen.Test{Transport: transport, Config: workloads, Pair: pair, TimeLimit: pair.At + pair.Aftermath}
 }
 
-// validate returns an error unless the event can overlap with the condition.
-func (c Cell) validate() error {
-	condition, event := c.steps()
-	both := slices.Concat(condition, event)
-	errs := []error{both.Validate(c.Members, runTimeout), nemesis.CheckPlayable(both)}
-
-	// A member can have only one fault of its process or disk. It can be removed whatever it has.
-	for _, a := range condition {
-		for _, b := range event {
-			apart := slices.Contains([]timeline.Target{"leader follower", "follower leader"}, a.Target+" "+b.Target)
-			if a.Fault.Excludes(b.Fault) && !apart && b.Fault != timeline.ChangeMembers {
-				errs = append(errs, fmt.Errorf("%s and %s may strike the same member", a.Name(), b.Name()))
-			}
-		}
-	}
-	if err := errors.Join(errs...); err != nil {
+// check returns an error unless the cell can run on this machine with the members' flags.
+func (c Cell) check(flags jepsen.Flags) error {
+	t := c.test(jepsen.DV, 0)
+	t.SetFlags(flags)
+	if err := errors.Join(t.Validate(), t.CheckMachine()); err != nil {
 		return fmt.Errorf("cannot run %v: %w", c, err)
 	}
 	return nil
@@ -188,7 +201,6 @@ func (s Selection) Cells() (cells []Cell, err error) {
 				cell := Cell{Condition: condition, Event: event, Members: members}
 				if s.includes(cell) {
 					cells = append(cells, cell)
-					err = errors.Join(err, cell.validate())
 				}
 			}
 		}
@@ -196,7 +208,15 @@ func (s Selection) Cells() (cells []Cell, err error) {
 	if len(cells) == 0 {
 		return nil, errors.New("no cell is selected: omit --quick, or choose other conditions, events or members")
 	}
-	return cells, err
+	return cells, nil
+}
+
+// Check returns the error of the first cell that cannot run on this machine.
+func (s Selection) Check(cells []Cell) (err error) {
+	for _, c := range cells {
+		err = cmp.Or(err, c.check(s.Flags))
+	}
+	return err
 }
 
 // distinct returns the first occurrence of each name.
@@ -240,12 +260,6 @@ func (s Selection) validate() error {
 	}
 	check("conditions", s.Conditions, Conditions())
 	check("events", s.Events, Events())
-
-	swaps := func(name string) bool { return presets.Named(name).Timeline(0).Has(timeline.Swap) }
-	names := slices.Concat(s.Conditions, s.Events)
-	if flags, i := s.Flags.ExcludingStock(), slices.IndexFunc(names, swaps); len(flags) > 0 && i >= 0 {
-		errs = append(errs, fmt.Errorf("%v requires etcd-dv at every voter: omit %s", flags, names[i]))
-	}
 
 	for _, n := range s.Members {
 		if n != 3 && n != 5 {

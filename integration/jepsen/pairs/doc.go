@@ -1,9 +1,8 @@
 // Package pairs tests etcd-dv next to stock etcd when a standing condition, such as a busy leader,
 // meets a short event, such as a pause. See docs/research/jepsen.md for usage.
 //
-// A [Cell] is a condition, an event and a cluster size (cell.go). A run exposes one new cluster to a
-// cell, in a child process with its own namespaces (run.go, lab.go), and measures what ordinary clients
-// experience (clients.go, result.go). A [Round] is one run of each system. [Judge] decides from the
-// rounds whether etcd-dv is worse (verdict.go). A [Matrix] schedules and stores the rounds of many
-// cells (matrix.go), and [WriteReport] prints them (report.go).
+// A [Cell] is a condition, an event and a cluster size (cell.go). A run is a Jepsen test of that [jepsen.Pair] on one
+// new cluster (result.go). A [Round] is one run of each system. [Judge] decides from the rounds whether etcd-dv is
+// worse (verdict.go). A [Matrix] schedules and stores the rounds of many cells (matrix.go), and prints them
+// (report.go).
 package pairs

@@ -3,6 +3,7 @@ package pairs
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -22,6 +23,9 @@ const (
 	timeFormat = "20060102T150405.000Z"
 )
 
+// limits bounds the checkers of one run.
+var limits = jepsen.Limits{Time: time.Minute, Memory: 2 << 30}
+
 // A Matrix runs cells and stores their results.
 type Matrix struct {
 	DV, Stock jepsen.Binary
@@ -36,7 +40,7 @@ type Matrix struct {
 	// Parallel is the number of cells that run at once, each with both systems. It must be positive.
 	// Runs whose condition depends on the CPUs always run alone.
 	Parallel int
-	// Inside is a command that passes its additional argument to [RunInNamespace].
+	// Inside is a command that passes its additional argument to [jepsen.RunInNamespace].
 	Inside []string
 	// Progress receives a line for each round.
 	Progress io.Writer
@@ -121,31 +125,18 @@ func (m *Matrix) decide(ctx context.Context, o *Outcome) error {
 
 // round returns the round with the given number, and runs it unless the store has it.
 func (m *Matrix) round(ctx context.Context, o *Outcome, number int) (Round, error) {
-	dvDir := filepath.Join(o.Dir, fmt.Sprintf("%d-%s", number, jepsen.DV))
-	stockDir := filepath.Join(o.Dir, fmt.Sprintf("%d-%s", number, jepsen.Stock))
-	var round Round
-
 	runs, ctx := errgroup.WithContext(ctx)
 	if o.condition().heavy {
 		runs.SetLimit(1)
 	}
-	spec := func(transport string, server jepsen.Binary) runSpec {
-		return runSpec{
-			Cell:    o.Cell,
-			Binary:  server.Path,
-			Stock:   m.Stock.Path,
-			Seed:    uint64(number),
-			Flags:   m.Flags.For(transport),
-			Roaming: m.Flags.NeedRoaming(),
-			PeerTLS: m.Flags.NeedPeerTLS(),
-		}
-	}
+
+	var round Round
 	runs.Go(func() (err error) {
-		round.DV, err = m.result(ctx, dvDir, spec(jepsen.DV, m.DV))
+		round.DV, err = m.result(ctx, o, jepsen.DV, number)
 		return err
 	})
 	runs.Go(func() (err error) {
-		round.Stock, err = m.result(ctx, stockDir, spec(jepsen.Stock, m.Stock))
+		round.Stock, err = m.result(ctx, o, jepsen.Stock, number)
 		return err
 	})
 
@@ -153,8 +144,9 @@ func (m *Matrix) round(ctx context.Context, o *Outcome, number int) (Round, erro
 	return round, err
 }
 
-// result returns the result in dir. If there is none, it performs the run first.
-func (m *Matrix) result(ctx context.Context, dir string, spec runSpec) (*Result, error) {
+// result returns the result of one system in a round. If the store has none, it performs the run first.
+func (m *Matrix) result(ctx context.Context, o *Outcome, transport string, round int) (*Result, error) {
+	dir := filepath.Join(o.Dir, fmt.Sprintf("%d-%s", round, transport))
 	result := new(Result)
 	if jepsen.ReadJSON(filepath.Join(dir, resultFile), result) == nil {
 		return result, nil
@@ -163,14 +155,13 @@ func (m *Matrix) result(ctx context.Context, dir string, spec runSpec) (*Result,
 		return nil, ctx.Err()
 	}
 
+	t := o.test(transport, uint64(round))
+	t.SetFlags(m.Flags)
+	t.Binaries = map[string]jepsen.Binary{jepsen.DV: m.DV, jepsen.Stock: m.Stock}
+	t.Lab = m.Lab
+
 	// The members would append to the logs of an interrupted run.
-	if err := os.RemoveAll(dir); err != nil {
-		return nil, err
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, err
-	}
-	if err := jepsen.WriteJSON(filepath.Join(dir, specFile), spec); err != nil {
+	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o755), jepsen.WriteTest(dir, t)); err != nil {
 		return nil, err
 	}
 
@@ -179,5 +170,12 @@ func (m *Matrix) result(ctx context.Context, dir string, spec runSpec) (*Result,
 	if err := jepsen.Run(ctx, dir, m.Inside, io.Discard); err != nil {
 		return nil, err
 	}
-	return result, jepsen.ReadJSON(filepath.Join(dir, resultFile), result)
+	checked, err := jepsen.Check(ctx, dir, limits)
+	if err := errors.Join(err, t.CheckBinaries(), jepsen.ReadJSON(filepath.Join(dir, jepsen.PairFile), result)); err != nil {
+		return nil, err
+	}
+
+	result.Checkers = checked.Results.Checkers
+	result.Availability = checked.Results.Faults[0].Availability
+	return result, jepsen.WriteJSON(filepath.Join(dir, resultFile), result)
 }

@@ -1,6 +1,7 @@
 package pairs
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -9,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/integration/jepsen"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/storm/presets"
 )
 
 func TestDefaultMatrixHasEveryPairAndTwoRowsWithFiveMembers(t *testing.T) {
@@ -17,7 +20,11 @@ func TestDefaultMatrixHasEveryPairAndTwoRowsWithFiveMembers(t *testing.T) {
 		t.Fatalf("Cells() returned %d cells and %v", len(cells), err)
 	}
 	for _, c := range cells {
-		condition, event := c.steps()
+		test := c.test(jepsen.DV, 1)
+		if err := test.Validate(); err != nil {
+			t.Errorf("%v: %v", c, err)
+		}
+		condition, event := test.Pair.Steps(c.Members)
 		if (len(condition) == 0) != (c.Condition == "leases") || (len(event) == 0) != (c.Event == "none") {
 			t.Errorf("%v has the steps %v and %v: a preset is missing", c, condition, event)
 		}
@@ -38,6 +45,26 @@ func TestSelectionReportsAllErrors(t *testing.T) {
 	for _, want := range []string{"--conditions=rain", "--events=hail", "--members=4"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in the error, got %v", want, err)
+		}
+	}
+}
+
+func TestEveryPresetIsAConditionAndAnEventOrIsRefusedByName(t *testing.T) {
+	for _, name := range presets.Names() {
+		want := nemesis.CheckPlayable(presets.Named(name).Timeline(5))
+		for _, c := range []Cell{{Condition: name, Event: "none", Members: 5}, {Condition: "none", Event: name, Members: 5}} {
+			if err := c.test(jepsen.DV, 1).Validate(); fmt.Sprint(err) != fmt.Sprint(want) {
+				t.Errorf("%v: Validate() = %v, want %v", c, err, want)
+			}
+		}
+	}
+
+	for c, want := range map[Cell]string{
+		{Condition: "kill-all", Event: "pause", Members: 3}: "kill all and pause leader may strike the same member",
+		{Condition: stockVoter, Event: "none", Members: 3}:  "requires etcd-dv at every voter",
+	} {
+		if err := c.check(jepsen.Flags{"dv-mode": "require"}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: check() = %v, want %q", c, err, want)
 		}
 	}
 }
@@ -99,9 +126,7 @@ func TestDocsStateTheCellsTheMarginsAndTheException(t *testing.T) {
 	for _, name := range slices.Concat(Conditions(), Events()) {
 		described = append(described, "- `"+name+"`:")
 	}
-	for _, m := range measures {
-		described = append(described, m.margin())
-	}
+	described = append(described, strings.Split(jepsen.Margin+"\n"+ownMargins, "\n")...)
 
 	pages := map[string][]string{"research/jepsen.md": described, "operators/maintenance.md": {heldChange}}
 	for page, wants := range pages {

@@ -33,9 +33,7 @@ func (m *Matrix) WriteReport(out io.Writer, outcomes []Outcome) {
 	fmt.Fprintln(out, "A star marks a cell that passed only after a round that was worse or inconclusive.")
 	fmt.Fprintf(out, "%s is any violation of safety. %s means that each of %d rounds broke one of these limits:\n",
 		Unsafe, Worse, roundsToConfirm)
-	for _, measure := range measures {
-		fmt.Fprintln(out, "  "+measure.margin())
-	}
+	fmt.Fprintln(out, "  "+strings.ReplaceAll(jepsen.Margin+"\n"+ownMargins, "\n", "\n  "))
 }
 
 func table(outcomes []Outcome, members int) [][]string {
@@ -73,8 +71,7 @@ func (o *Outcome) entry() string {
 		text += "*"
 	}
 	last := o.Rounds[len(o.Rounds)-1]
-	return fmt.Sprintf("%s %d:%d %d:%d", text,
-		last.DV.sessions().bad, last.Stock.sessions().bad, last.DV.requests().bad, last.Stock.requests().bad)
+	return fmt.Sprintf("%s %d:%d %d:%d", text, last.DV.Lost, last.Stock.Lost, last.DV.Failed, last.Stock.Failed)
 }
 
 func (o *Outcome) needsAttention() bool {
@@ -94,7 +91,7 @@ func (o *Outcome) writeDetails(out io.Writer) {
 	if o.Verdict == Exception {
 		fmt.Fprintf(out, "  documented in docs/operators/maintenance.md: %q\n", heldChange)
 	}
-	fmt.Fprintf(out, "  logs and figures: %s\n  to repeat: %s\n", o.Dir, o.Command)
+	fmt.Fprintf(out, "  reports and logs: %s\n  to repeat: %s\n", o.Dir, o.Command)
 }
 
 func (r *Result) writeFindings(out io.Writer, system string) {
@@ -107,13 +104,12 @@ func (r *Result) writeFindings(out io.Writer, system string) {
 // summary returns the round's verdict and figures, with those of etcd-dv first.
 func (r Round) summary(c Cell) string {
 	parts := []string{strings.ToLower(string(r.verdict(c)))}
-	for _, m := range measures {
-		dv := m.of(r.DV)
-		if dv.total == 0 {
+	for _, f := range r.figures(c) {
+		if f.total == 0 {
 			continue
 		}
-		part := fmt.Sprintf("%s %d:%d of %d", m.name, dv.bad, m.of(r.Stock).bad, dv.total)
-		if m.exceeded(r) {
+		part := fmt.Sprintf("%s %d:%d of %d", f.name, f.dv, f.stock, f.total)
+		if f.exceeded {
 			part += " (!)"
 		}
 		parts = append(parts, part)

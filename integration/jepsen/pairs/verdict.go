@@ -1,9 +1,6 @@
 package pairs
 
-import (
-	"fmt"
-	"slices"
-)
+import "slices"
 
 const (
 	// roundsToConfirm is the number of rounds in all of which etcd-dv must exceed a margin to be worse.
@@ -31,40 +28,31 @@ const (
 	Unsafe Verdict = "UNSAFE"
 )
 
-// A measure is a count in which etcd-dv may exceed stock etcd only by a margin. The margin is the sum of
-// a fixed number, a percentage of stock etcd's count, and a percentage of stock etcd's total.
-type measure struct {
-	name string
-	of   func(*Result) count
-
-	fixed, percentOfStock, percentOfTotal int
-}
+// ownMargins describes the limits that only pairs have, in addition to jepsen.Margin.
+const ownMargins = "failed puts of the overload: at most 125 % of stock etcd's, plus 1 % of all that were sent to it\n" +
+	"failed member changes: no more than stock etcd"
 
 const failedChanges = "failed member changes"
 
-var measures = []measure{
-	{name: "lost sessions", of: (*Result).sessions, percentOfStock: 10},
-	{name: "failed requests", of: (*Result).requests, fixed: 5, percentOfStock: 25},
-	{name: "failed puts of the overload", of: (*Result).load, percentOfStock: 25, percentOfTotal: 1},
-	{name: failedChanges, of: (*Result).changes},
+// A figure is a count of bad outcomes in a round, out of a total with etcd-dv.
+type figure struct {
+	name     string
+	dv       int
+	stock    int
+	total    int
+	exceeded bool // etcd-dv is beyond the margin
 }
 
-func (m measure) exceeded(r Round) bool {
-	stock := m.of(r.Stock)
-	margin := m.fixed + (stock.bad*m.percentOfStock+stock.total*m.percentOfTotal)/100
-	return m.of(r.DV).bad > stock.bad+margin
-}
+func (r Round) figures(c Cell) []figure {
+	dv, stock := r.DV, r.Stock
+	overloadLimit := stock.Load.Failed + (25*stock.Load.Failed+stock.Load.Sent)/100
 
-// margin describes the margin for reports.
-func (m measure) margin() string {
-	text := fmt.Sprintf("%s: at most %d %% of stock etcd's", m.name, 100+m.percentOfStock)
-	if m.fixed > 0 {
-		text += fmt.Sprintf(", plus %d", m.fixed)
+	return []figure{
+		{"lost sessions", dv.Lost, stock.Lost, dv.Sessions, dv.MoreLost(stock.Availability)},
+		{"failed requests", dv.Failed, stock.Failed, dv.Requests, dv.MoreFailed(stock.Availability, c.Members)},
+		{"failed puts of the overload", dv.Load.Failed, stock.Load.Failed, dv.Load.Sent, dv.Load.Failed > overloadLimit},
+		{failedChanges, dv.failedChanges(), stock.failedChanges(), len(dv.Changes), dv.failedChanges() > stock.failedChanges()},
 	}
-	if m.percentOfTotal > 0 {
-		text += fmt.Sprintf(", plus %d %% of all that were sent to stock etcd", m.percentOfTotal)
-	}
-	return text
 }
 
 // A Round is one run of each system in the same cell.
@@ -73,9 +61,9 @@ type Round struct{ DV, Stock *Result }
 // heldChange quotes the only exception in docs/operators/maintenance.md that a verdict allows for.
 const heldChange = "Any member change waits, and may time out, while the leader cannot apply the previous one."
 
-// excepted reports whether heldChange explains why the measure m was exceeded.
-func (r Round) excepted(c Cell, m measure) bool {
-	if c.Condition != stalledApply || m.name != failedChanges {
+// excepted reports whether heldChange explains why a margin was exceeded.
+func (r Round) excepted(c Cell, f figure) bool {
+	if c.Condition != stalledApply || f.name != failedChanges {
 		return false
 	}
 	changes := r.DV.Changes
@@ -87,16 +75,16 @@ func (r Round) verdict(c Cell) Verdict {
 		return Unsafe
 	}
 	// The figures are comparable only if stock etcd has faced the faults. Its safety is not on trial.
-	if len(r.Stock.Problems) > 0 {
+	if len(r.Stock.doubts("nemesis")) > 0 {
 		return Inconclusive
 	}
 
 	verdict := OK
-	for _, m := range measures {
-		if !m.exceeded(r) {
+	for _, f := range r.figures(c) {
+		if !f.exceeded {
 			continue
 		}
-		if !r.excepted(c, m) {
+		if !r.excepted(c, f) {
 			return Worse
 		}
 		verdict = Exception
@@ -135,11 +123,4 @@ func Judge(c Cell, rounds []Round) Verdict {
 
 // unchecked reports whether etcd-dv's members could not be compared after all faults were healed. A
 // cluster that does not recover may hide a fork, so a later round cannot make up for that.
-func (r Round) unchecked() bool {
-	for _, c := range r.DV.Checkers {
-		if c.Checker == "replicas" && c.UnknownReason != "" {
-			return true
-		}
-	}
-	return false
-}
+func (r Round) unchecked() bool { return len(r.DV.doubts("replicas")) > 0 }

@@ -3,6 +3,7 @@ package pairs
 import (
 	"testing"
 
+	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
@@ -12,12 +13,11 @@ var someCell = Cell{Condition: "defrag", Event: "pause", Members: 3}
 
 // figures returns the result of a sound run with the given lost sessions and failed requests.
 func figures(lost, failed int) *Result {
-	client := ClientResult{Sessions: 30, Lost: lost, Requests: load.Requests{Sent: 200, Failed: failed}}
-	return &Result{Clients: []ClientResult{client}}
+	return &Result{Availability: jepsen.Availability{Sessions: 30, Lost: lost, Requests: 200, Failed: failed}}
 }
 
 func overloaded(failed int) *Result {
-	return &Result{Load: load.Requests{Sent: 10_000, Failed: failed}}
+	return &Result{Results: nemesis.Results{Load: load.Requests{Sent: 10_000, Failed: failed}}}
 }
 
 func undecidedBy(checker string) *Result {
@@ -35,9 +35,10 @@ func violated() *Result {
 func TestRoundIsWorseOnlyBeyondAMargin(t *testing.T) {
 	for _, c := range []struct{ stock, within, beyond *Result }{
 		{stock: figures(0, 0), within: figures(0, 0), beyond: figures(1, 0)},
-		{stock: figures(20, 100), within: figures(22, 0), beyond: figures(23, 0)},
-		{stock: figures(30, 0), within: figures(0, 5), beyond: figures(0, 6)},
-		{stock: figures(0, 100), within: figures(0, 130), beyond: figures(0, 131)},
+		{stock: figures(20, 100), within: figures(20, 0), beyond: figures(21, 0)},
+		{stock: figures(1000, 0), within: figures(1100, 0), beyond: figures(1101, 0)},
+		{stock: figures(30, 0), within: figures(0, 18), beyond: figures(0, 19)},
+		{stock: figures(0, 100), within: figures(0, 125), beyond: figures(0, 126)},
 		{stock: overloaded(400), within: overloaded(600), beyond: overloaded(601)},
 	} {
 		for dv, want := range map[*Result]Verdict{c.within: OK, c.beyond: Worse} {
@@ -51,7 +52,7 @@ func TestRoundIsWorseOnlyBeyondAMargin(t *testing.T) {
 
 func TestCellIsDecidedByOneViolationOnePassOrThreeWorseRounds(t *testing.T) {
 	clean := figures(0, 0)
-	noEffect := &Result{Problems: []string{"the fault did not take effect"}}
+	noEffect := undecidedBy("nemesis")
 	rounds := map[rune]Round{
 		'o': {DV: clean, Stock: clean},
 		'w': {DV: figures(1, 0), Stock: clean},

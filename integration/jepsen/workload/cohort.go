@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc/peer"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // Availability is the workload name of the operations of a Cohort, the group of clients that
@@ -35,39 +35,60 @@ const (
 )
 
 const (
-	// ClientsPerMember is the number of clients in a Cohort that open their keep-alive stream to
-	// each member.
-	ClientsPerMember = len(cohortRequests)
-	// sharedSessions is the number of sessions of each member's first client; the other clients have one. etcd serves
-	// the renewals of a stream one at a time, so a slow renewal only harms a stream that carries many.
-	sharedSessions = 40
-	// requestDeadline is longer than etcd's own request timeout of 7 s, so the server decides when a request fails.
-	requestDeadline = 10 * time.Second
-	// requestPause is the time between the end of a client's request and the start of its next one.
+	// ClientsPerMember is the number of clients that OrdinaryClients returns.
+	ClientsPerMember = 3
+	// PatientDeadline is longer than etcd's own request timeout of 7 s, so the server decides when a request fails.
+	PatientDeadline = 10 * time.Second
+
+	// requestPause is the time between two requests of a client.
 	requestPause = 250 * time.Millisecond
 	// setupTimeout bounds the time to connect the clients of a Cohort, and the time to revoke their
-	// leases.
+	// leases. maxGrants bounds a client's concurrent grants.
 	setupTimeout = 15 * time.Second
+	maxGrants    = 100
 )
-
-// cohortRequests lists the request that each of a member's clients repeats.
-var cohortRequests = [...]string{OpWrite, OpRead, OpWatch}
 
 // An Endpoint is the address at which a member serves clients.
 type Endpoint struct{ Member, URL string }
 
-// A CohortConfig describes a Cohort. Every field must be set.
+// An Application describes a client of a Cohort.
+type Application struct {
+	// Home is where the client opens its keep-alive stream. A pinned client knows no other endpoint, like a
+	// Kubernetes API server.
+	Home   Endpoint
+	Pinned bool
+	// Request is the operation that the client repeats.
+	Request  string
+	Sessions int
+}
+
+// OrdinaryClients returns a client of a member for each kind of request. The first has the given number of sessions,
+// because etcd serves the renewals of a stream one at a time, so a slow renewal only harms a stream that carries many.
+func OrdinaryClients(home Endpoint, sessions int) []Application {
+	return []Application{
+		{Home: home, Request: OpWrite, Sessions: sessions},
+		{Home: home, Request: OpRead, Sessions: 1},
+		{Home: home, Request: OpWatch, Sessions: 1},
+	}
+}
+
+// A CohortConfig describes a Cohort. Only User, Password and Overlap are optional.
 type CohortConfig struct {
 	// Number identifies this group of clients in the history.
-	Number         int
-	Endpoints      []Endpoint
-	User, Password string
-	SessionTTL     time.Duration
+	Number       int
+	Endpoints    []Endpoint
+	Applications []Application
+
+	User       string
+	Password   string
+	SessionTTL time.Duration
+	Deadline   time.Duration
+	// Overlap makes a client start requests without waiting for earlier ones, so that a short outage fails many.
+	Overlap bool
 }
 
 // A Cohort is a set of ordinary clientv3 clients that runs for the duration of one fault. Each
-// client knows all endpoints, logs in with a password, holds sessions, and leaves load balancing,
-// retries and reconnection to the library.
+// client holds sessions, and leaves load balancing, retries and reconnection to the library.
 //
 // Every fault gets a new cohort, whose keep-alive streams are spread evenly over the members and
 // have just renewed their leases. Two clusters therefore enter a fault in the same state,
@@ -81,35 +102,35 @@ type Cohort struct {
 }
 
 type cohortClient struct {
+	Application
 	*clientv3.Client
 	sessions []session
 }
 
 type session struct {
-	*concurrency.Session
+	lease    clientv3.LeaseID
 	renewals <-chan *clientv3.LeaseKeepAliveResponse
 }
 
-// StartCohort connects a new group of clients to a healthy cluster and starts their requests. The
-// caller must call Finish.
+// StartCohort connects a new group of clients and starts their requests. The caller must call Finish.
 func (l *Load) StartCohort(ctx context.Context, cfg CohortConfig) (*Cohort, error) {
 	c := &Cohort{CohortConfig: cfg, load: l, stop: make(chan struct{})}
-	c.clients = make([]*cohortClient, len(cfg.Endpoints)*ClientsPerMember)
 	var connecting errgroup.Group
-	for i := range c.clients {
-		sessions := 1
-		if i%ClientsPerMember == 0 {
-			sessions = sharedSessions
-		}
-		c.clients[i] = new(cohortClient)
-		connecting.Go(func() error { return c.connect(ctx, c.clients[i], cfg.Endpoints[i/ClientsPerMember], sessions) })
+	for _, a := range cfg.Applications {
+		client := &cohortClient{Application: a}
+		c.clients = append(c.clients, client)
+		connecting.Go(func() error { return c.connect(ctx, client) })
 	}
 	if err := connecting.Wait(); err != nil {
 		c.close(ctx)
 		return nil, fmt.Errorf("start the clients that measure availability: %w", err)
 	}
-	for i, client := range c.clients {
-		c.running.Go(func() { c.repeat(ctx, client, cohortRequests[i%ClientsPerMember]) })
+
+	for _, client := range c.clients {
+		if !client.Pinned {
+			c.unpin(client)
+		}
+		c.running.Go(func() { c.repeat(ctx, client) })
 		for _, s := range client.sessions {
 			c.running.Go(func() { c.hold(s) })
 		}
@@ -117,12 +138,11 @@ func (l *Load) StartCohort(ctx context.Context, cfg CohortConfig) (*Cohort, erro
 	return c, nil
 }
 
-// connect opens the client's keep-alive stream to the given endpoint and creates its sessions. It
-// then configures the client with all endpoints.
-func (c *Cohort) connect(ctx context.Context, client *cohortClient, first Endpoint, sessions int) (err error) {
+// connect opens the client's keep-alive stream to its home, and creates its sessions.
+func (c *Cohort) connect(ctx context.Context, client *cohortClient) (err error) {
 	client.Client, err = clientv3.New(clientv3.Config{
 		Context:     ctx,
-		Endpoints:   []string{first.URL},
+		Endpoints:   []string{client.Home.URL},
 		Username:    c.User,
 		Password:    c.Password,
 		DialTimeout: setupTimeout,
@@ -132,45 +152,51 @@ func (c *Cohort) connect(ctx context.Context, client *cohortClient, first Endpoi
 	if err != nil {
 		return err
 	}
+
 	setup, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
-	leases := make([]clientv3.LeaseID, sessions)
 	var grants errgroup.Group
-	for i := range leases {
+	grants.SetLimit(maxGrants)
+	client.sessions = make([]session, client.Sessions)
+	for i := range client.sessions {
+		s := &client.sessions[i]
 		grants.Go(func() error {
 			granted, err := client.Grant(setup, int64(c.SessionTTL.Seconds()))
-			if err == nil {
-				leases[i] = granted.ID
+			if err != nil {
+				return err
 			}
+			s.lease = granted.ID
+			s.renewals, err = client.KeepAlive(ctx, granted.ID)
 			return err
 		})
 	}
 	if err := grants.Wait(); err != nil {
-		return fmt.Errorf("grant a lease through %s: %w", first.Member, err)
+		return fmt.Errorf("grant a lease through %s: %w", client.Home.Member, err)
 	}
-	for _, id := range leases {
-		// A concurrency.Session does not expose its renewals. A second keep-alive channel for the
-		// same lease receives them without additional traffic.
-		var s session
-		if s.renewals, err = client.KeepAlive(ctx, id); err != nil {
-			return err
-		}
-		if s.Session, err = concurrency.NewSession(client.Client, concurrency.WithLease(id)); err != nil {
-			return err
-		}
-		client.sessions = append(client.sessions, s)
-	}
+
 	for _, s := range client.sessions {
 		if _, renewed := <-s.renewals; !renewed {
-			return fmt.Errorf("%s did not renew a new lease", first.Member)
+			return fmt.Errorf("%s did not renew a new lease", client.Home.Member)
 		}
 	}
+	return nil
+}
+
+// Unpin gives all endpoints to the clients of a member that is about to stop.
+func (c *Cohort) Unpin(member string) {
+	for _, client := range c.clients {
+		if client.Pinned && client.Home.Member == member {
+			c.unpin(client)
+		}
+	}
+}
+
+func (c *Cohort) unpin(client *cohortClient) {
 	var urls []string
 	for _, e := range c.Endpoints {
 		urls = append(urls, e.URL)
 	}
 	client.SetEndpoints(urls...)
-	return nil
 }
 
 // opKey is the context key of the operation that a request belongs to.
@@ -197,15 +223,23 @@ func (c *Cohort) recordMember(
 	return err
 }
 
-// repeat sends requests of the kind f, one at a time, until Finish is called.
-func (c *Cohort) repeat(ctx context.Context, client *cohortClient, f string) {
-	for p := c.load.newProcess(); !closed(c.stop) && ctx.Err() == nil; load.Sleep(ctx, requestPause) {
-		op := history.Op{Process: p.number, Workload: Availability, F: f, Value: history.Value{Key: c.Number}}
+// repeat sends the client's requests until Finish is called.
+func (c *Cohort) repeat(ctx context.Context, client *cohortClient) {
+	request := func(p *process) {
+		op := history.Op{Process: p.number, Workload: Availability, F: client.Request, Value: history.Value{Key: c.Number}}
 		p.history.Do(&op, func() history.Type {
-			ctx, cancel := context.WithTimeout(ctx, requestDeadline)
+			ctx, cancel := context.WithTimeout(ctx, c.Deadline)
 			defer cancel()
 			return p.outcome(&op, client.send(ctx, &op))
 		})
+	}
+
+	for p := c.load.newProcess(); !chans.IsClosed(c.stop) && ctx.Err() == nil; load.Sleep(ctx, requestPause) {
+		if c.Overlap {
+			c.running.Go(func() { request(c.load.newProcess()) })
+		} else {
+			request(p)
+		}
 	}
 }
 
@@ -228,23 +262,22 @@ func (c *cohortClient) send(ctx context.Context, op *history.Op) error {
 	return err
 }
 
-// hold waits until a session has survived or expired, and records the outcome. The session has
-// survived if it is renewed once more after Finish was called, which proves that both the client
-// and the cluster still have the lease.
+// hold waits until a session has survived or expired, and records the outcome. As for a concurrency.Session, it has
+// expired when the library closes its channel. It has survived if it is renewed once more after Finish was called,
+// which proves that both the client and the cluster still have the lease.
 func (c *Cohort) hold(s session) {
 	op := history.Op{
 		Process:  c.load.newProcess().number,
 		Workload: Availability,
 		F:        OpSession,
-		Value:    history.Value{Key: c.Number, Lease: int64(s.Lease())},
+		Value:    history.Value{Key: c.Number, Lease: int64(s.lease)},
 	}
 	c.load.history.Do(&op, func() history.Type {
 		for range s.renewals {
-			if closed(c.stop) {
+			if chans.IsClosed(c.stop) {
 				return history.OK
 			}
 		}
-		<-s.Done()
 		op.Error = "the session has expired"
 		return history.Fail
 	})
@@ -266,7 +299,7 @@ func (c *Cohort) close(ctx context.Context) {
 	for _, client := range c.clients {
 		for _, s := range client.sessions {
 			// If the revocation fails, the lease expires on its own.
-			wg.Go(func() { _, _ = client.Revoke(ctx, s.Lease()) })
+			wg.Go(func() { _, _ = client.Revoke(ctx, s.lease) })
 		}
 	}
 	wg.Wait()

@@ -14,6 +14,13 @@ import (
 )
 
 func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {
+	t.Run("one request at a time", func(t *testing.T) { testCohort(t, false) })
+	t.Run("overlapping requests", func(t *testing.T) { testCohort(t, true) })
+}
+
+func testCohort(t *testing.T, overlap bool) {
+	const sharedSessions = 40
+
 	t.Parallel()
 	binary, err := cluster.Build(t.Context(), cluster.Etcd)
 	if err != nil {
@@ -30,17 +37,23 @@ func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {
 	}
 	defer c.Close()
 	var f file
+	home := Endpoint{Member: "m1", URL: c.Endpoints()[0]}
 	cohort, err := New(Config{}, history.NewWriter(&f), nil).StartCohort(t.Context(), CohortConfig{
-		Number: 7, Endpoints: []Endpoint{{"m1", c.Endpoints()[0]}}, User: "root", Password: "unused", SessionTTL: 15 * time.Second,
+		Number:       7,
+		Endpoints:    []Endpoint{home},
+		Applications: OrdinaryClients(home, sharedSessions),
+		SessionTTL:   15 * time.Second,
+		Deadline:     PatientDeadline,
+		Overlap:      overlap,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	revoked := cohort.clients[0].sessions[3].Lease()
+	revoked := cohort.clients[0].sessions[3].lease
 	_, err = cohort.clients[1].Revoke(t.Context(), revoked)
 	requested := func() bool {
 		ops := f.ops(t)
-		return !slices.ContainsFunc(cohortRequests[:], func(name string) bool {
+		return !slices.ContainsFunc([]string{OpWrite, OpRead, OpWatch}, func(name string) bool {
 			return !slices.ContainsFunc(ops, func(op *history.Op) bool { return op.F == name })
 		})
 	}

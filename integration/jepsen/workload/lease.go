@@ -17,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 const (
@@ -57,7 +58,7 @@ func (w *leases) runBackground(ctx context.Context, p *process, i int, stop <-ch
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
 	var held *lease
 	var until time.Time
-	for load.Sleep(ctx, renewInterval) && !closed(stop) {
+	for load.Sleep(ctx, renewInterval) && !chans.IsClosed(stop) {
 		w.mu.Lock()
 		belowLimit := len(w.live) < leasesPerMember*p.Members
 		w.mu.Unlock()

@@ -188,15 +188,6 @@ func (c *Config) activeMembers() int { return cmp.Or(c.ActiveMembers, c.Members)
 // Writes returns the number of writes that have been acknowledged so far.
 func (l *Load) Writes() int64 { return l.writes.Load() }
 
-func closed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // awaitTurn waits until the calling client may start its next operation. It returns false if the
 // load is stopped first. Operations that were missed because all clients were busy are skipped.
 func (l *Load) awaitTurn(ctx context.Context, stop <-chan struct{}) bool {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 const (
@@ -32,7 +33,7 @@ func (l *Load) RenewLate(ctx context.Context, stop <-chan struct{}) {
 	defer holders.Wait()
 
 	rng := rand.New(rand.NewPCG(l.Seed, 0))
-	for i := 0; load.Sleep(ctx, lateLeaseInterval) && !closed(stop); i++ {
+	for i := 0; load.Sleep(ctx, lateLeaseInterval) && !chans.IsClosed(stop); i++ {
 		if l.grantsSuspended.Load() {
 			continue
 		}
@@ -54,19 +55,14 @@ func (p *process) renewLate(ctx context.Context, member int, after time.Duration
 		op := history.Op{Workload: renewalName, F: f, Value: lease}
 		p.do(ctx, member, &op, func(_ context.Context, c *Client, op *history.Op) error {
 			// The usual Timeout would discard the responses that a fault has delayed.
-			ctx, cancel := context.WithTimeout(ctx, requestDeadline)
+			ctx, cancel := context.WithTimeout(ctx, PatientDeadline)
 			defer cancel()
 			return new(leases).do(ctx, c, op)
 		})
 		lease.Lease = op.Value.Lease
 		return op.Type == history.OK
 	}
-	wait := func(d time.Duration) {
-		select {
-		case <-time.After(d):
-		case <-stop:
-		}
-	}
+	wait := func(d time.Duration) { chans.AwaitUnless(stop, time.After(d)) }
 
 	if !send("grant") {
 		return

@@ -18,6 +18,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 const (
@@ -58,7 +59,7 @@ func (w *watch) final(*Load) []history.Op {
 func (w *watch) runBackground(ctx context.Context, p *process, i int, stop <-chan struct{}) {
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
 	for from, tries := max(p.FirstRevision, 1), 0; tries < finalTries && load.Sleep(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
-		if closed(stop) {
+		if chans.IsClosed(stop) {
 			if tries++; from > w.last.Load() {
 				return
 			}

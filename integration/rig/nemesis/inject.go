@@ -22,9 +22,9 @@ const (
 // Results holds what some faults measure.
 type Results struct {
 	// Changes holds the outcomes of the requests of the fault change-members.
-	Changes []Change
+	Changes []Change `json:"member_changes,omitempty"`
 	// Load counts the requests of the fault overload, once it is healed.
-	Load load.Requests
+	Load load.Requests `json:"load,omitzero"`
 }
 
 // An Injection is a timeline that plays until it is healed.

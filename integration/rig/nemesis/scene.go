@@ -77,6 +77,9 @@ func (s *Scene) Crashed() (members []*cluster.Member) {
 	return members
 }
 
+// Pid returns the process ID of a site's member, or 0 if it is not running.
+func (s *Scene) Pid(member int) int { return s.incarnation(member) }
+
 // countDown adds to the number of faults that may have stopped the members.
 func (s *Scene) countDown(members []int, delta int) {
 	s.downMu.Lock()
