@@ -10,7 +10,7 @@
 // The fault runner (runner_fault.go) disturbs a cluster under load, and records what clients see:
 //
 //   - [RunFailover] measures the time from a leader fault to the first acknowledged write.
-//   - [RunPartitions] and [RunLinks] measure writes during network partitions and over bad links.
+//   - [RunScenarios] measures writes during network partitions and over bad links.
 //   - [RunQuiet] counts leader changes while other processes compete for the CPUs.
 //   - [RunAttack] measures writes while a malicious member campaigns continuously.
 //

@@ -139,11 +139,11 @@ func TestAttackBenchmarkMeasuresStockEtcdAndEtcdDV(t *testing.T) {
 // On real clusters, the link delay must limit the number of writes.
 func TestBadLinkBenchmarkThroughputIsLimitedByLinkDelay(t *testing.T) {
 	p := programs(t)
-	r := result(t, p, RunLinks,
-		LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1},
-		testenv.TUN()...)
+	cfg := DefaultLinks()
+	cfg.Programs, cfg.Scenarios, cfg.Duration, cfg.Rounds = p, []string{"delay-50ms"}, cfg.minDuration, 1
+	r := result(t, p, RunScenarios, cfg, testenv.TUN()...)
 	// at most 16 clients per member, and each write takes at least one round trip
-	most := 3 * 16 * minLinkDuration.Seconds() / 0.1
+	most := 3 * 16 * cfg.Duration.Seconds() / 0.1
 	for _, n := range []measure.Numbers{r.Base, r.Ours} {
 		if n["writes"] == 0 || n["writes"] > most || n["longest_gap_ms"] <= 0 {
 			t.Errorf("%+v", r)
@@ -233,8 +233,8 @@ func TestDeliveryBenchmarkComparesBothModes(t *testing.T) {
 func TestRunPartitionsMeasuresAvailability(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultPartition()
-	cfg.Programs, cfg.Scenarios, cfg.Duration, cfg.Trials = p, []string{"chain-of-four"}, 3*time.Second, 1
-	r := result(t, p, RunPartitions, cfg, testenv.Bridges()...)
+	cfg.Programs, cfg.Scenarios, cfg.Duration, cfg.Rounds = p, []string{"chain-of-four"}, 3*time.Second, 1
+	r := result(t, p, RunScenarios, cfg, testenv.Bridges()...)
 	checkPositive(t, "stock etcd", r.Base, "writes")
 	checkPositive(t, "etcd-dv", r.Ours, "writes", "available_percent", "reach_percent")
 	if got := r.Ours["reach_percent"]; got > 100 {

@@ -49,10 +49,7 @@ func TestGoalCheckFailsIfEtcdDVIsSlowerThanStockOnBadLinks(t *testing.T) {
 		},
 		"follower catches up in time": {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 22_000), ""},
 	} {
-		picked, unknown := selectByName(LinkScenarios(), []string{c.links})
-		if len(unknown) > 0 {
-			t.Fatal(unknown)
-		}
+		picked := ScenarioConfig{Listed: linkScenarios, Scenarios: []string{c.links}}.selected()
 		err := Check(measure.Result{
 			Bench:   "links",
 			Setting: map[string]any{"stalls": picked[0].stalls(), "cuts": picked[0].cuts()},
@@ -73,7 +70,7 @@ func TestGoalCheckFailsIfEtcdDVIsSlowerThanStockOnBadLinks(t *testing.T) {
 // Faults that begin before the members start must not refer to the leader.
 func TestLinkScenariosAreWellFormed(t *testing.T) {
 	seen := map[string]bool{}
-	for _, s := range LinkScenarios() {
+	for _, s := range linkScenarios {
 		if seen[s.Name] || s.preset().Name == "" {
 			t.Errorf("scenario %+v has a duplicate name or no preset", s)
 		}
@@ -111,7 +108,7 @@ func TestBadLinkBenchmarkReusesRecordedResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	var found []string
-	err = RunLinks(t.Context(), cfg, func(r measure.Result) {
+	err = RunScenarios(t.Context(), cfg, func(r measure.Result) {
 		if err := Check(r); err != nil {
 			found = append(found, err.Error())
 		}
@@ -120,8 +117,8 @@ func TestBadLinkBenchmarkReusesRecordedResults(t *testing.T) {
 		t.Errorf("%q, %v", found, err)
 	}
 	cfg.DVArgs = []string{"--dv-mode=off"}
-	if err := RunLinks(t.Context(), cfg, nil); err == nil || !strings.Contains(err.Error(), "other flags") {
-		t.Errorf("RunLinks() with results recorded under other flags = %v, want a mismatch error", err)
+	if err := RunScenarios(t.Context(), cfg, nil); err == nil || !strings.Contains(err.Error(), "other flags") {
+		t.Errorf("RunScenarios() with results recorded under other flags = %v, want a mismatch error", err)
 	}
 }
 
@@ -162,7 +159,9 @@ func TestResultsFileIsNotResumedWithOtherBinaries(t *testing.T) {
 }
 
 func TestLinkConfigReportsAllErrors(t *testing.T) {
-	err := LinkConfig{Scenarios: []string{"rubber"}, Duration: time.Second, Pairs: -1}.Validate()
+	cfg := DefaultLinks()
+	cfg.Scenarios, cfg.Duration, cfg.Rounds = []string{"rubber"}, time.Second, -1
+	err := cfg.Validate()
 	for _, want := range []string{"rubber", "invalid duration 1s", "-1 pairs", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in the error, got %v", want, err)

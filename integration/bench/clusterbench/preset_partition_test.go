@@ -66,7 +66,7 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 		"leader-alone":    {1, []int{0, 3, 3, 3, 3}, 4},
 		"minority":        {1, []int{1, 1, 2, 2, 2}, 3},
 	}
-	for _, s := range PartitionScenarios() {
+	for _, s := range partitionScenarios {
 		w, ok := want[s.Name]
 		if !ok {
 			t.Errorf("scenario %s has no expectation in this test", s.Name)
@@ -90,7 +90,7 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 }
 
 // stepsWithin returns the successive cuts of a scenario within d, if the first member leads.
-func stepsWithin(s PartitionScenario, d time.Duration) (steps [][]timeline.Link) {
+func stepsWithin(s Scenario, d time.Duration) (steps [][]timeline.Link) {
 	followers := nemesis.Order(0, s.Members)[1:]
 	p := timeline.NewPlayer(timeline.Config{Timeline: s.steps(), Members: s.Members, Duration: d, Followers: followers})
 
@@ -123,7 +123,9 @@ func TestEveryPresetIsMeasuredOrRefusedByName(t *testing.T) {
 }
 
 func TestPartitionConfigReportsAllErrors(t *testing.T) {
-	err := PartitionConfig{Scenarios: []string{"nonsense"}, Duration: time.Second, Trials: -1}.Validate()
+	cfg := DefaultPartition()
+	cfg.Scenarios, cfg.Duration, cfg.Rounds = []string{"nonsense"}, time.Second, -1
+	err := cfg.Validate()
 	for _, want := range []string{"nonsense", "invalid duration 1s", "-1 trials", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in the error, got %v", want, err)

@@ -328,7 +328,7 @@ func newBenchPartitionCmd() *cobra.Command {
 	cfg := clusterbench.DefaultPartition()
 	var list strings.Builder
 	var names []string
-	for _, s := range clusterbench.PartitionScenarios() {
+	for _, s := range cfg.Listed {
 		fmt.Fprintf(&list, "  %-16s %d members: %s\n", s.Name, s.Members, s.What())
 		names = append(names, s.Name)
 	}
@@ -357,17 +357,17 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Scenarios, "scenario", nil, "these scenarios, or other presets (default all)")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of each partition")
-	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of partitions for each system")
+	f.IntVar(&cfg.Rounds, "trials", cfg.Rounds, "number of partitions for each system")
 	cli.Complete(cmd, "scenario", names...)
 
-	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunPartitions, &cfg))
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunScenarios, &cfg))
 }
 
 func newBenchLinksCmd() *cobra.Command {
 	cfg := clusterbench.DefaultLinks()
 	var list strings.Builder
 	var names []string
-	for _, s := range clusterbench.LinkScenarios() {
+	for _, s := range cfg.Listed {
 		fmt.Fprintf(&list, "  %-16s %s\n", s.Name, s.What())
 		names = append(names, s.Name)
 	}
@@ -394,10 +394,10 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Scenarios, "links", nil, "these kinds of links, or other presets (default all)")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
-	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of measurements of each system")
+	f.IntVar(&cfg.Rounds, "pairs", cfg.Rounds, "number of measurements of each system")
 	f.StringVar(&cfg.Results, "results", "",
 		"file that records each measurement, so that an interrupted run can be resumed")
 	cli.Complete(cmd, "links", names...)
 
-	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunLinks, &cfg))
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunScenarios, &cfg))
 }
