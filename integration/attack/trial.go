@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
 	"github.com/raftdv/dv/raftdv/status"
@@ -205,10 +205,8 @@ func (t *trial) run(ctx context.Context) error {
 		}
 	}
 
-	writing, stop := context.WithCancel(ctx)
-	var wg sync.WaitGroup
 	var acked []string
-	wg.Go(func() { acked = t.write(writing) })
+	stop := task.Start(ctx, func(ctx context.Context) { acked = t.write(ctx) })
 
 	var err error
 	if !isStepFirst {
@@ -218,7 +216,6 @@ func (t *trial) run(ctx context.Context) error {
 		err = until(ctx, t.watch)
 	}
 	stop()
-	wg.Wait()
 
 	if err != nil {
 		return err
@@ -228,18 +225,11 @@ func (t *trial) run(ctx context.Context) error {
 
 // until calls f repeatedly until it succeeds or ctx is done.
 func until(ctx context.Context, f func(context.Context) error) error {
-	for tick := time.Tick(pollInterval); ; {
+	return task.Retry(ctx, pollInterval, func() error {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
-		err := f(call)
-		if cancel(); err == nil {
-			return nil
-		}
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			return errors.Join(err, ctx.Err())
-		}
-	}
+		defer cancel()
+		return f(call)
+	})
 }
 
 func (t *trial) status(ctx context.Context, i int) (*clientv3.StatusResponse, error) {

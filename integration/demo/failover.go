@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -71,7 +72,7 @@ func (r *run) failOver(ctx context.Context, name string, s *system, pause time.D
 		name, result.firstWrite.Milliseconds(), next.Name, result.killed.Name)
 	r.detail("%-11s %v", "", result.requests)
 
-	load.Sleep(ctx, pause)
+	task.Sleep(ctx, pause)
 	if err := writeDuring(ctx, s.Cluster, s.acked, result.killed.Restart); err != nil {
 		return err
 	}
@@ -98,7 +99,7 @@ func writeDuring(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, f fu
 // writeFor lets the writers write to the cluster for the duration d.
 func writeFor(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, d time.Duration) error {
 	return writeDuring(ctx, c, l, func(ctx context.Context) error {
-		load.Sleep(ctx, d)
+		task.Sleep(ctx, d)
 		return context.Cause(ctx)
 	})
 }
@@ -149,7 +150,7 @@ func measureFailover(
 	first.Await(ctx, maxRecovery)
 	probes.Finish()
 	patient.Finish()
-	load.Sleep(ctx, afterRecovery)
+	task.Sleep(ctx, afterRecovery)
 
 	took, ok := first.Took()
 	if !ok {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -167,7 +167,7 @@ func awaitDelivery(ctx context.Context, s *system) (*delivery, error) {
 				return nil, err
 			}
 		}
-		load.Sleep(ctx, pause)
+		task.Sleep(ctx, pause)
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/scheduled"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // These are the parents of the queues below taprio, one for each traffic class of the schedule.
@@ -45,7 +45,7 @@ func (g gatedLinks) observe(ctx context.Context, r *run, write func() ([]traffic
 	}
 	defer func() { err = errors.Join(err, flood.Stop()) }()
 	r.detail("Other traffic floods every member's link during the next writes.")
-	load.Sleep(ctx, scheduled.FillTime)
+	task.Sleep(ctx, scheduled.FillTime)
 
 	before, err := g.sentBytes(ctx)
 	if err != nil {

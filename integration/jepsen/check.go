@@ -18,7 +18,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // memoryPollInterval is how often the heap size and the elapsed time are compared with the Limits.
@@ -165,7 +165,7 @@ func (l Limits) apply(ctx context.Context) (context.Context, func()) {
 	}
 	look()
 	go func() {
-		for load.Sleep(ctx, memoryPollInterval) {
+		for task.Sleep(ctx, memoryPollInterval) {
 			look()
 		}
 	}()

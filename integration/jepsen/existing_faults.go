@@ -11,8 +11,8 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/existing"
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -86,14 +86,14 @@ func (r *existingRun) disturb(ctx context.Context) error {
 	}
 
 	for i, f := range r.test.Schedule {
-		if !load.Sleep(ctx, f.At-r.history.Now()) {
+		if !task.Sleep(ctx, f.At-r.history.Now()) {
 			return nil
 		}
 		if !r.inject(ctx, &f, i+1) || !r.awaitRecovery(ctx, f.Name()) {
 			return fmt.Errorf("%s has failed", f.Name())
 		}
 	}
-	load.Sleep(ctx, r.test.TimeLimit-r.history.Now())
+	task.Sleep(ctx, r.test.TimeLimit-r.history.Now())
 	return nil
 }
 

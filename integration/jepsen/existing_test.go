@@ -22,7 +22,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/fault"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
@@ -187,7 +187,7 @@ func (o *operator) jepsenWithCompactions() string {
 	ctx, stop := context.WithCancel(o.Context())
 	var compactor sync.WaitGroup
 	compactor.Go(func() {
-		for load.Sleep(ctx, retryInterval) {
+		for task.Sleep(ctx, retryInterval) {
 			resp, err := o.client.Get(ctx, "any")
 			if err != nil {
 				continue

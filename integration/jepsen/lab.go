@@ -11,8 +11,8 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -151,7 +151,7 @@ func retry(ctx context.Context, timeout time.Duration, try func(context.Context)
 		if err == nil {
 			return nil
 		}
-		if time.Since(begin) > timeout || !load.Sleep(ctx, retryInterval) {
+		if time.Since(begin) > timeout || !task.Sleep(ctx, retryInterval) {
 			return fmt.Errorf("still failing after %v: %w", time.Since(begin).Round(time.Second), err)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/storm/presets"
 )
@@ -131,7 +131,7 @@ func (d *disturber) inject(ctx context.Context, f *Fault, number int) bool {
 		return err
 	})
 	if started {
-		load.Sleep(ctx, f.For)
+		task.Sleep(ctx, f.For)
 	}
 
 	return d.heal(f.Name(), injection) && started

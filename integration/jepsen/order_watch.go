@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
@@ -26,7 +26,7 @@ func (l *lab) watchOrder(ctx context.Context) (finish func() error) {
 	for i := range l.Hosts {
 		for _, read := range []func(context.Context, workload.Client){o.readTrace, o.readState} {
 			wg.Go(func() {
-				for load.Sleep(watching, orderPollInterval) {
+				for task.Sleep(watching, orderPollInterval) {
 					read(watching, l.client(i))
 				}
 			})

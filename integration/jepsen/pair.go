@@ -11,8 +11,8 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/storm/presets"
 )
@@ -127,7 +127,7 @@ func (p *pairRun) measure(ctx context.Context, condition, event timeline.Timelin
 	if (p.Early && !startCondition()) || !p.startClients(ctx) {
 		return
 	}
-	load.Sleep(ctx, p.At-leadTime-grantPause-p.history.Now())
+	task.Sleep(ctx, p.At-leadTime-grantPause-p.history.Now())
 
 	// A member whose apply loop blocks in a grant holds the lessor's lock, so its raft loop blocks too at the next
 	// election. If chance decided that, the rounds would not test the same thing.
@@ -135,10 +135,10 @@ func (p *pairRun) measure(ctx context.Context, condition, event timeline.Timelin
 	if condition.Has(timeline.StallApply) || condition.Has(timeline.Defragment) {
 		resume = p.load.SuspendGrants()
 	}
-	load.Sleep(ctx, grantPause)
+	task.Sleep(ctx, grantPause)
 	started := p.Early || startCondition()
 	time.AfterFunc(grantPause, resume)
-	if !started || !load.Sleep(ctx, leadTime) {
+	if !started || !task.Sleep(ctx, leadTime) {
 		return
 	}
 
@@ -148,10 +148,10 @@ func (p *pairRun) measure(ctx context.Context, condition, event timeline.Timelin
 
 	// A change of members is undone only when the clients have finished.
 	if !event.Has(timeline.ChangeMembers) {
-		load.Sleep(ctx, p.For)
+		task.Sleep(ctx, p.For)
 		p.faults.heal(p.Event, p.event)
 	}
-	load.Sleep(ctx, time.Until(end))
+	task.Sleep(ctx, time.Until(end))
 }
 
 // startClients gives each running member the ordinary clients, and two pinned ones unless members drain.

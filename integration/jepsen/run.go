@@ -13,8 +13,8 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -110,7 +110,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	case r.test.Scenario != nil:
 		r.play(ctx)
 	case r.runSchedule(ctx):
-		load.Sleep(ctx, r.test.TimeLimit-r.history.Now())
+		task.Sleep(ctx, r.test.TimeLimit-r.history.Now())
 	}
 	close(stop)
 	clients.Wait()
@@ -129,7 +129,7 @@ func (r *run) warmUp(ctx context.Context) error {
 		r.SetLoss(s.Loss)
 		duration = s.WarmUp
 	}
-	load.Sleep(ctx, duration)
+	task.Sleep(ctx, duration)
 	return nil
 }
 
@@ -146,7 +146,7 @@ func (r *run) play(ctx context.Context) {
 // fails to recover or ctx is done.
 func (r *run) runSchedule(ctx context.Context) bool {
 	for i, f := range r.test.Schedule {
-		if !load.Sleep(ctx, f.At-r.history.Now()) {
+		if !task.Sleep(ctx, f.At-r.history.Now()) {
 			return false
 		}
 		r.recordCrashes()

@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // A benchmark is what a preset describes: which clusters to start, and what to measure on them.
@@ -190,8 +190,7 @@ func (p plan) eachRound(f func(number int, names []string) error) error {
 		if p.schedule == sideBySide {
 			return f(number, names)
 		}
-		errs := inParallel(len(names), func(i int) error { return f(number, names[i:i+1]) })
-		return errors.Join(errs...)
+		return task.Each(names, func(name string) error { return f(number, []string{name}) })
 	})
 }
 
@@ -265,22 +264,11 @@ func (p *Programs) withClusters(
 	return err
 }
 
-// inParallel calls f concurrently for each index below n, and returns the results.
-func inParallel[T any](n int, f func(i int) T) []T {
-	results := make([]T, n)
-	var wg sync.WaitGroup
-	for i := range n {
-		wg.Go(func() { results[i] = f(i) })
-	}
-	wg.Wait()
-	return results
-}
-
 // shareWork calls f for each index below n, from concurrent workers that are numbered from 0. A worker
 // stops at its first error, and shareWork returns one of those errors.
 func shareWork(workers, n int, f func(i, worker int) error) error {
 	var begun atomic.Int64
-	errs := inParallel(workers, func(worker int) error {
+	errs := task.Map(workers, func(worker int) error {
 		for {
 			i := int(begun.Add(1)) - 1
 			if i >= n {

@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // These are the names of the values that every row of an existing cluster has.
@@ -97,7 +98,7 @@ func (b ExistingBenchmark) Run(
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := inBackground(ctx, func(ctx context.Context) { cancel(c.AwaitFull(ctx)) })
+	stop := task.Start(ctx, func(ctx context.Context) { cancel(c.AwaitFull(ctx)) })
 	defer stop()
 
 	first, err := c.AwaitStable(ctx, 0)

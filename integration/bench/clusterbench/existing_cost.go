@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -108,7 +109,7 @@ func (r *existingRun) turn(ctx context.Context, l costLoad) (measure.Numbers, er
 	if l.rate == 0 {
 		n[opsPerSecond] = float64(l.requests) / took.Seconds()
 	}
-	load.Sleep(ctx, deferredWait)
+	task.Sleep(ctx, deferredWait)
 	return n, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/storm/presets"
 )
 
@@ -123,7 +124,7 @@ func (f existingFailover) failLeader(
 	probes := f.startProbes(ctx, followers)
 	defer probes.Finish()
 
-	load.Sleep(ctx, calmTime+rand.N(maxPhase))
+	task.Sleep(ctx, calmTime+rand.N(maxPhase))
 	calmGap := probes.takeGap()
 	if probes.sawTermAfter(before.Term) {
 		return nil, fmt.Errorf("%w: the leader has changed before the fault", errDisturbed)
@@ -148,7 +149,7 @@ func (f existingFailover) failLeader(
 	probes.Finish()
 
 	// The clients finish before the repair, because the old leader could complete their requests.
-	load.Sleep(ctx, time.Until(earliestRepair))
+	task.Sleep(ctx, time.Until(earliestRepair))
 	requests := sequential.Finish()
 
 	return measure.Numbers{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -191,7 +192,7 @@ func (c *campaigner) campaign(ctx context.Context) {
 	c.last = max(c.last, term) + 1
 	c.sent++
 
-	errs := inParallel(len(c.honest), func(i int) error {
+	errs := task.Map(len(c.honest), func(i int) error {
 		return c.post(ctx, c.honest[i].PeerURL, c.vote(c.ids[i], answers[i]))
 	})
 	for _, err := range errs {

@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -84,7 +85,7 @@ func (l costLoad) turn(ctx context.Context, s, resting *system) (measure.Numbers
 
 	deferred, err := s.meter(func() (measure.Values, error) {
 		err := l.awaitEffects(ctx, s, first, watchers)
-		load.Sleep(ctx, deferredWait)
+		task.Sleep(ctx, deferredWait)
 		return nil, err
 	})
 	if err != nil {
@@ -194,7 +195,7 @@ func awaitEvents(watcher clientv3.WatchChan, next, last int64) error {
 // watch creates n watchers of all keys, which are spread over the members. The clients buffer the events.
 func (s *system) watch(ctx context.Context, n int) []clientv3.WatchChan {
 	members := s.cluster.Members()
-	return inParallel(n, func(i int) clientv3.WatchChan {
+	return task.Map(n, func(i int) clientv3.WatchChan {
 		return s.client(members[i%len(members)]).Watch(ctx, load.Prefix, clientv3.WithPrefix())
 	})
 }
@@ -250,17 +251,16 @@ func (s *system) readLogs() (logs []byte, err error) {
 
 // measureIdle measures the clusters at the same time, so that they find the CPUs in the same state.
 func measureIdle(ctx context.Context, r round, turns int) error {
-	load.Sleep(ctx, restBeforeIdle)
+	task.Sleep(ctx, restBeforeIdle)
 
-	errs := inParallel(len(r.systems), func(i int) error {
+	return task.Each(r.systems, func(s *system) error {
 		for range turns {
-			if err := r.take(ctx, r.systems[i], idleCost); err != nil {
+			if err := r.take(ctx, s, idleCost); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	return errors.Join(errs...)
 }
 
 func idleCost(ctx context.Context, s *system) (measure.Numbers, error) {

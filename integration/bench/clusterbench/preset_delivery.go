@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // Values of DeliveryConfig.Networks.
@@ -213,17 +214,16 @@ func (c deliveryCase) puts(clients int) measurement {
 
 // idle measures both clusters at the same time, so that they find the CPUs in the same state.
 func (c deliveryCase) idle(ctx context.Context, r round) error {
-	errs := inParallel(len(r.systems), func(i int) error {
-		w, err := steadyRun{warmUp: idleAfter, duration: idleShare * c.Duration}.run(ctx, r.systems[i])
+	return task.Each(r.systems, func(s *system) error {
+		w, err := steadyRun{warmUp: idleAfter, duration: idleShare * c.Duration}.run(ctx, s)
 		if err != nil {
 			return err
 		}
 
 		percent := 100 * w.cpuSeconds / w.length.Seconds() / float64(c.members)
-		r.record(r.systems[i], measure.Numbers{"idle_cpu_percent": percent})
+		r.record(s, measure.Numbers{"idle_cpu_percent": percent})
 		return nil
 	})
-	return errors.Join(errs...)
 }
 
 func (c deliveryCase) failoverPlan(fault string) plan {

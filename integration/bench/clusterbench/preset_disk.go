@@ -13,6 +13,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // Values of DiskConfig.Disk that select no emulation.
@@ -203,7 +204,7 @@ func (c DiskConfig) runLoad(ctx context.Context, s *system, l DiskLoad) (window,
 	// A client connects on first use, which must not be part of the measurement.
 	dialCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	errs := inParallel(len(conns), func(i int) error {
+	errs := task.Map(len(conns), func(i int) error {
 		_, err := conns[i].Get(dialCtx, existingKey, clientv3.WithSerializable())
 		return err
 	})

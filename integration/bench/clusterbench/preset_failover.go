@@ -13,6 +13,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/storm/presets"
 )
@@ -295,7 +296,7 @@ func (c failoverCase) finishAll(ctx context.Context, failovers []failover) ([]me
 	failovers[len(failovers)-1].sleepUntil(ctx, minFaultDuration)
 
 	numbers := make([]measure.Numbers, len(failovers))
-	errs := inParallel(len(failovers), func(i int) (err error) {
+	errs := task.Map(len(failovers), func(i int) (err error) {
 		numbers[i], err = failovers[i].finish(ctx, c.Bound)
 		return err
 	})
@@ -315,7 +316,7 @@ func (c failoverCase) failLeader(ctx context.Context, o *outage) error {
 	o.first.Await(ctx, c.Bound)
 	probes.Finish()
 
-	load.Sleep(ctx, afterwards)
+	task.Sleep(ctx, afterwards)
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // Values of FailoverConfig.Request.
@@ -40,7 +41,7 @@ func (c failoverCase) requestTrial(ctx context.Context, systems []*system, trial
 		}
 		clients = append(clients, client)
 	}
-	load.Sleep(ctx, c.Idle)
+	task.Sleep(ctx, c.Idle)
 
 	var failovers []failover
 	for i, s := range systems {

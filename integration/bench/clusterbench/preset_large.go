@@ -9,7 +9,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/site"
 )
@@ -310,15 +309,4 @@ func wantCount(what string, got, want int) error {
 		return fmt.Errorf("%w: the number of %s is %d, want %d", errWrongWork, what, got, want)
 	}
 	return nil
-}
-
-// retry repeats request until it succeeds or ctx is done.
-func retry(ctx context.Context, request func() error) error {
-	for {
-		err := request()
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		load.Sleep(ctx, retryPause)
-	}
 }

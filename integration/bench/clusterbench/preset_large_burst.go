@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -33,7 +34,7 @@ func (t *largeTurn) burst(ctx context.Context) error {
 
 	var attempts atomic.Int64
 	put := func(i, _ int) error {
-		return retry(ctx, func() error {
+		return task.Retry(ctx, retryPause, func() error {
 			attempts.Add(1)
 			_, err := t.ledger.PutSized(ctx, t.atLeader(), fmt.Sprint(load.Prefix, "burst/", i), uint64(first), burstValue)
 			return err

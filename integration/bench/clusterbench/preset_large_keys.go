@@ -8,6 +8,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -72,7 +74,7 @@ func (t *largeTurn) putObjects(ctx context.Context, keys []string) error {
 		for _, key := range txns[i] {
 			puts = append(puts, clientv3.OpPut(key, objectValue(key)))
 		}
-		return retry(ctx, func() error {
+		return task.Retry(ctx, retryPause, func() error {
 			_, err := t.atAny(i).Txn(ctx).Then(puts...).Commit()
 			return err
 		})

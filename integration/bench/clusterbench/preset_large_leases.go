@@ -7,6 +7,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -20,7 +22,7 @@ const (
 func (t *largeTurn) grantLeases(ctx context.Context) error {
 	leases := pb.NewLeaseClient(t.atLeader().ActiveConnection())
 	return shareWork(4*largeClients, t.size.leases(), func(i, _ int) error {
-		return retry(ctx, func() error {
+		return task.Retry(ctx, retryPause, func() error {
 			_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(i + 1), TTL: leaseSeconds})
 			return unless(rpctypes.ErrLeaseExist, rpctypes.Error(err))
 		})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -62,14 +63,14 @@ func (t *largeTurn) replace(ctx context.Context) error {
 // leader refuses both changes until its peers have been connected for some seconds.
 func (t *largeTurn) readmit(ctx context.Context, id uint64, peerURL string) error {
 	// An attempt that has failed may still have taken effect.
-	err := retry(ctx, func() error {
+	err := task.Retry(ctx, retryPause, func() error {
 		_, err := t.atLeader().MemberRemove(ctx, id)
 		return unless(rpctypes.ErrMemberNotFound, err)
 	})
 	if err != nil {
 		return err
 	}
-	err = retry(ctx, func() error {
+	err = task.Retry(ctx, retryPause, func() error {
 		_, err := t.atLeader().MemberAdd(ctx, []string{peerURL})
 		return unless(rpctypes.ErrPeerURLExist, err)
 	})
@@ -156,7 +157,7 @@ func (t *largeTurn) startAndServe(ctx context.Context, members ...*cluster.Membe
 
 		// Member.WaitReady probes too rarely for a measurement.
 		var resp *clientv3.GetResponse
-		err := retry(ctx, func() (err error) {
+		err := task.Retry(ctx, retryPause, func() (err error) {
 			resp, err = t.client(m).Get(ctx, key)
 			return err
 		})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -98,7 +99,7 @@ func newObjectStore(l *ledger.Ledger, objects int) *objectStore {
 // fill creates all objects, so that every later write is an update.
 func (s *objectStore) fill(ctx context.Context, kv clientv3.KV) error {
 	for left := len(s.keys); left > 0; left -= fillWriters {
-		errs := inParallel(min(left, fillWriters), func(int) error {
+		errs := task.Map(min(left, fillWriters), func(int) error {
 			return s.write(ctx, kv, (minObjectBytes+maxObjectBytes)/2)
 		})
 		if err := cmp.Or(errs...); err != nil {
@@ -187,7 +188,7 @@ func startAPIServers(ctx context.Context, store *objectStore, conns connections)
 	timer := time.AfterFunc(requestTimeout, a.cancel)
 	defer timer.Stop()
 
-	errs := inParallel(len(conns), func(i int) error { return a.watch(conns[i]) })
+	errs := task.Map(len(conns), func(i int) error { return a.watch(conns[i]) })
 	if err := cmp.Or(errs...); err != nil {
 		a.stop()
 		return nil, err
@@ -284,7 +285,7 @@ func (a *apiServers) awaitEvents() error {
 
 	want := a.writes.count() * len(a.conns)
 	for a.events.count() < want && ctx.Err() == nil {
-		load.Sleep(ctx, time.Millisecond)
+		task.Sleep(ctx, time.Millisecond)
 	}
 	if got := a.events.count(); got != want {
 		return fmt.Errorf("%w: the watchers got %d events, want %d", errWrongWork, got, want)

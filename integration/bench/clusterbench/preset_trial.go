@@ -9,6 +9,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -158,15 +159,15 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 		puts = append(puts, put)
 		probes = append(probes, s.insertAt(h, min(c.Size, timeline.MaxProbeSize)))
 	}
-	load.Sleep(ctx, minUptime-c.WarmUp-time.Since(s.readyAt))
+	task.Sleep(ctx, minUptime-c.WarmUp-time.Since(s.readyAt))
 
 	s.site.SetLoss(c.Loss)
 	defer s.site.SetLoss(0)
 
 	clients := newTrialLoad(c, puts, probes)
-	stop := inBackground(ctx, clients.run)
+	stop := task.Start(ctx, clients.run)
 	defer stop()
-	load.Sleep(ctx, c.WarmUp)
+	task.Sleep(ctx, c.WarmUp)
 
 	outcome, err := nemesis.Play{
 		Scene:       s.scene,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/dev/bubble"
 )
@@ -74,7 +75,7 @@ func TestTrialMeasuresOutageHoweverManyWritesHang(t *testing.T) {
 			members := []load.Op{hang, serve}
 			l := newTrialLoad(TrialConfig{Members: 2, RTT: rtt, Rate: tc.rate}, members, members)
 			l.observe(nemesis.Event{Stage: nemesis.Started, Term: 1})
-			stop := inBackground(t.Context(), l.run)
+			stop := task.Start(t.Context(), l.run)
 			l.observe(nemesis.Event{Stage: nemesis.Applied})
 			time.Sleep(time.Second)
 			l.observe(nemesis.Event{Stage: nemesis.Finished})
@@ -107,7 +108,7 @@ func TestTrialCountsFailedWritesUnlessTheirMemberIsStopped(t *testing.T) {
 			l := newTrialLoad(TrialConfig{Members: 3, Rate: 200}, members, members)
 			l.observe(nemesis.Event{Stage: nemesis.Started, Term: 1})
 			l.observe(nemesis.Event{Stage: nemesis.Beginning, Injection: injection})
-			stop := inBackground(t.Context(), l.run)
+			stop := task.Start(t.Context(), l.run)
 			time.Sleep(time.Second)
 			l.observe(nemesis.Event{Stage: nemesis.Finished})
 			stop()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -113,7 +113,7 @@ func (r faultRun) strike(ctx context.Context, s *system) (*outage, error) {
 // prepare waits for the load to warm up, and returns an outage that begins now.
 func (r faultRun) prepare(ctx context.Context, s *system) (*outage, error) {
 	o := &outage{system: s}
-	load.Sleep(ctx, r.leadIn)
+	task.Sleep(ctx, r.leadIn)
 
 	if r.warmUp > 0 {
 		rate, err := s.warm(ctx, r.warmUp)
@@ -137,7 +137,7 @@ func (r faultRun) prepare(ctx context.Context, s *system) (*outage, error) {
 // measure injects the fault, and returns when the measurement is over.
 func (r faultRun) measure(ctx context.Context, o *outage) error {
 	if r.poll {
-		stop := inBackground(ctx, func(ctx context.Context) { r.pollLeaders(ctx, o) })
+		stop := task.Start(ctx, func(ctx context.Context) { r.pollLeaders(ctx, o) })
 		defer stop()
 	}
 
@@ -164,7 +164,7 @@ func (r faultRun) pollLeaders(ctx context.Context, o *outage) {
 		if r.polled != nil {
 			r.polled(answers)
 		}
-		load.Sleep(ctx, pollEvery)
+		task.Sleep(ctx, pollEvery)
 	}
 }
 
@@ -185,7 +185,7 @@ func (o *outage) adopt(injection *nemesis.Injection) {
 
 // sleepUntil waits until the measurement has lasted for the given time, or until ctx is done.
 func (o *outage) sleepUntil(ctx context.Context, elapsed time.Duration) {
-	load.Sleep(ctx, time.Until(o.begin.Add(elapsed)))
+	task.Sleep(ctx, time.Until(o.begin.Add(elapsed)))
 }
 
 // endMeasurement fixes the number of writes and the longest gap.
@@ -227,7 +227,7 @@ func (o *outage) terms() uint64 {
 func (s *system) warm(ctx context.Context, d time.Duration) (rate float64, err error) {
 	begin := time.Now()
 	before := s.ledger.Writes()
-	load.Sleep(ctx, d)
+	task.Sleep(ctx, d)
 
 	limit := d + warmBound
 	for s.ledger.Writes() == before {
@@ -238,21 +238,9 @@ func (s *system) warm(ctx context.Context, d time.Duration) (rate float64, err e
 			return 0, fmt.Errorf("no write was acknowledged within %v before the fault: the cluster is unhealthy",
 				limit)
 		}
-		load.Sleep(ctx, warmPollEvery)
+		task.Sleep(ctx, warmPollEvery)
 	}
 	return float64(s.ledger.Writes()-before) / time.Since(begin).Seconds(), nil
-}
-
-// inBackground calls f in a new goroutine. The returned function cancels f's context and waits for f.
-func inBackground(ctx context.Context, f func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { f(ctx) })
-
-	return func() {
-		cancel()
-		wg.Wait()
-	}
 }
 
 // every calls f at once and then at the given interval, until ctx is done.

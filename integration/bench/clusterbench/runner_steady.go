@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -45,11 +46,11 @@ func (r steadyRun) run(ctx context.Context, s *system) (window, error) {
 	var completed latencies
 	running := r.load.Start(ctx, completed.observe)
 	defer running.Finish()
-	load.Sleep(ctx, r.warmUp)
+	task.Sleep(ctx, r.warmUp)
 
 	w, err := s.meter(func() (measure.Values, error) {
 		completed.take() // These belong to the warm-up.
-		load.Sleep(ctx, r.duration)
+		task.Sleep(ctx, r.duration)
 		return completed.take(), context.Cause(ctx)
 	})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
@@ -106,7 +107,7 @@ func saturate(t *testing.T, s *system, clients int) {
 	running := loop.Start(t.Context(), nil)
 	end := time.Now().Add(*saturation)
 	for time.Now().Before(end) && !t.Failed() {
-		load.Sleep(t.Context(), compactEvery)
+		task.Sleep(t.Context(), compactEvery)
 		if err := compact(t.Context(), kvs[0]); err != nil {
 			t.Errorf("a compaction failed: %v", err)
 		}

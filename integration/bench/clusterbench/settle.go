@@ -13,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -38,7 +39,7 @@ type leadership struct {
 // statuses queries the members concurrently. The result is nil for each member that did not
 // respond.
 func (s *system) statuses(ctx context.Context, members []*cluster.Member) []*clientv3.StatusResponse {
-	return inParallel(len(members), func(i int) *clientv3.StatusResponse {
+	return task.Map(len(members), func(i int) *clientv3.StatusResponse {
 		return s.status(ctx, members[i], statusTimeout)
 	})
 }
@@ -117,8 +118,6 @@ func agreed(members []*cluster.Member, answers []*clientv3.StatusResponse) (lead
 func (s *system) settle(ctx context.Context) (leaders, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	ticker := time.NewTicker(pollEvery)
-	defer ticker.Stop()
 
 	var (
 		last   leadership
@@ -160,11 +159,9 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 			reason = err.Error()
 		}
 
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, pollEvery) {
 			return seen, fmt.Errorf("the %s cluster did not become stable within %v (%s): %w: "+
 				"check whether the machine is overloaded", s.name, settleTimeout, reason, context.Cause(ctx))
-		case <-ticker.C:
 		}
 	}
 }
@@ -225,7 +222,7 @@ func (s *system) awaitFabrics(ctx context.Context) (fabrics []string) {
 			fabrics = now
 			since = time.Now()
 		}
-		load.Sleep(ctx, pollEvery)
+		task.Sleep(ctx, pollEvery)
 	}
 	return fabrics
 }

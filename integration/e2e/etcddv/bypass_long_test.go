@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/dev/testenv"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -74,17 +75,17 @@ func TestOrdinaryFaultsCauseNoBypassing(t *testing.T) {
 			}
 			writers := load.Writers(len(kvs), kvs, time.Second, c.ledger).Start(t.Context(), nil)
 			defer writers.Finish()
-			load.Sleep(t.Context(), 2*calmLength)
+			task.Sleep(t.Context(), 2*calmLength)
 
 			// The first election of a cluster precedes its first view, and does not count.
 			var longestHold float64
 			since := time.Now()
 			for number := range faultsPerKind {
 				end := fault(c, network, number)
-				load.Sleep(t.Context(), faultLength)
+				task.Sleep(t.Context(), faultLength)
 				end()
 				c.awaitFullView()
-				load.Sleep(t.Context(), calmLength)
+				task.Sleep(t.Context(), calmLength)
 
 				for _, m := range c.Members() {
 					o := c.order(m)

@@ -11,8 +11,8 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/guard"
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
@@ -56,10 +56,10 @@ func TestUDPOutlastsOutageUnlessTCPStaysBlocked(t *testing.T) {
 		before := c.countLogged(udpSuspended)
 
 		c.check(network.Only(links))
-		load.Sleep(t.Context(), outageLength)
+		task.Sleep(t.Context(), outageLength)
 		c.check(network.Only(nil))
 
-		load.Sleep(t.Context(), 2*outageLength)
+		task.Sleep(t.Context(), 2*outageLength)
 		if n := c.countLogged(udpSuspended) - before; n > 0 {
 			t.Errorf("a cut in %s suspended udp %d times", name, n)
 		}
@@ -73,7 +73,7 @@ func TestUDPOutlastsOutageUnlessTCPStaysBlocked(t *testing.T) {
 
 	c.check(network.Only(netns.Around(0, size)))
 	c.check(network.Run(t.Context(), 0, "ip rule add ipproto tcp blackhole"))
-	load.Sleep(t.Context(), outageLength/2)
+	task.Sleep(t.Context(), outageLength/2)
 	c.check(network.Only(nil))
 
 	poll.Until(t, "udp is suspended", func() bool { return c.countLogged(udpSuspended) > before })

@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/base/chans"
 )
 
@@ -234,7 +234,7 @@ func (c *Cohort) repeat(ctx context.Context, client *cohortClient) {
 		})
 	}
 
-	for p := c.load.newProcess(); !chans.IsClosed(c.stop) && ctx.Err() == nil; load.Sleep(ctx, requestPause) {
+	for p := c.load.newProcess(); !chans.IsClosed(c.stop) && ctx.Err() == nil; task.Sleep(ctx, requestPause) {
 		if c.Overlap {
 			c.running.Go(func() { request(c.load.newProcess()) })
 		} else {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {
@@ -57,7 +57,7 @@ func testCohort(t *testing.T, overlap bool) {
 			return !slices.ContainsFunc(ops, func(op *history.Op) bool { return op.F == name })
 		})
 	}
-	for !requested() && load.Sleep(t.Context(), requestPause) {
+	for !requested() && task.Sleep(t.Context(), requestPause) {
 	}
 	if cohort.Finish(t.Context()); err != nil {
 		t.Fatal(err)

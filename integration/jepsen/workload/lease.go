@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/base/chans"
 )
 
@@ -58,7 +58,7 @@ func (w *leases) runBackground(ctx context.Context, p *process, i int, stop <-ch
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
 	var held *lease
 	var until time.Time
-	for load.Sleep(ctx, renewInterval) && !chans.IsClosed(stop) {
+	for task.Sleep(ctx, renewInterval) && !chans.IsClosed(stop) {
 		w.mu.Lock()
 		belowLimit := len(w.live) < leasesPerMember*p.Members
 		w.mu.Unlock()

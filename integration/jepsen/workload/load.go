@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -314,7 +314,7 @@ func (p *process) doAll(ctx context.Context, i int, ops []history.Op) {
 			if p.work(ctx, i, &op); op.Type == history.OK {
 				break
 			}
-			if try == finalTries || !load.Sleep(ctx, finalPause) {
+			if try == finalTries || !task.Sleep(ctx, finalPause) {
 				return
 			}
 		}

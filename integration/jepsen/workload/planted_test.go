@@ -18,7 +18,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // A bug is injected between the clients and a real etcd. It alters requests, watch events or the
@@ -312,7 +312,7 @@ func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op
 	wg.Go(func() {
 		New(cfg, history.NewWriter(&f), func(int) Client { return Client{Client: cli, Member: "m1"} }).Run(t.Context(), stop)
 	})
-	for begin := time.Now(); time.Since(begin) < runTimeout && load.Sleep(t.Context(), 200*time.Millisecond+time.Since(begin)/4); {
+	for begin := time.Now(); time.Since(begin) < runTimeout && task.Sleep(t.Context(), 200*time.Millisecond+time.Since(begin)/4); {
 		if ops := f.ops(t); enough(ops, Check(t.Context(), cfg, ops)) {
 			break
 		}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/base/chans"
 )
 
@@ -33,7 +33,7 @@ func (l *Load) RenewLate(ctx context.Context, stop <-chan struct{}) {
 	defer holders.Wait()
 
 	rng := rand.New(rand.NewPCG(l.Seed, 0))
-	for i := 0; load.Sleep(ctx, lateLeaseInterval) && !chans.IsClosed(stop); i++ {
+	for i := 0; task.Sleep(ctx, lateLeaseInterval) && !chans.IsClosed(stop); i++ {
 		if l.grantsSuspended.Load() {
 			continue
 		}

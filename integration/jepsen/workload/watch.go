@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/base/chans"
 )
 
@@ -58,7 +58,7 @@ func (w *watch) final(*Load) []history.Op {
 // last write or has made finalTries attempts.
 func (w *watch) runBackground(ctx context.Context, p *process, i int, stop <-chan struct{}) {
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
-	for from, tries := max(p.FirstRevision, 1), 0; tries < finalTries && load.Sleep(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
+	for from, tries := max(p.FirstRevision, 1), 0; tries < finalTries && task.Sleep(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
 		if chans.IsClosed(stop) {
 			if tries++; from > w.last.Load() {
 				return

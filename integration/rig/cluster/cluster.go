@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -21,6 +20,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -287,25 +288,16 @@ func (c *Cluster) reconfigure(
 
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.StartTimeout)
 	defer cancel()
-	t := time.NewTicker(probeEvery)
-	defer t.Stop()
-	for {
-		try, cancel := context.WithTimeout(ctx, changeTimeout)
-		list, err := cli.MemberList(try)
-		if err == nil {
-			err = change(try, cli, list.Members)
-		}
-		cancel()
-		if err == nil {
-			return nil
-		}
+	return task.Retry(ctx, probeEvery, func() error {
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
 
-		select {
-		case <-ctx.Done():
+		list, err := cli.MemberList(ctx)
+		if err != nil {
 			return err
-		case <-t.C:
 		}
-	}
+		return change(ctx, cli, list.Members)
+	})
 }
 
 func (c *Cluster) forget(m *Member) {
@@ -322,19 +314,7 @@ func (c *Cluster) startAll(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.StartTimeout)
 	defer cancel()
-	return c.each(func(m *Member) error { return m.WaitReady(ctx) })
-}
-
-// each calls f for all members concurrently and joins the errors.
-func (c *Cluster) each(f func(*Member) error) error {
-	members := c.Members()
-	errs := make([]error, len(members))
-	var wg sync.WaitGroup
-	for i, m := range members {
-		wg.Go(func() { errs[i] = f(m) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return task.Each(c.Members(), func(m *Member) error { return m.WaitReady(ctx) })
 }
 
 func (c *Cluster) initialCluster() string {
@@ -445,18 +425,14 @@ func (c *Cluster) client(urls []string) (*clientv3.Client, error) {
 
 // Leader waits until a member reports itself as the leader, and returns that member.
 func (c *Cluster) Leader(ctx context.Context) (*Member, error) {
-	t := time.NewTicker(probeEvery)
-	defer t.Stop()
 	for {
 		for _, m := range c.Members() {
 			if m.Pid() != 0 && leads(ctx, m) {
 				return m, nil
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, probeEvery) {
 			return nil, fmt.Errorf("wait for a leader: %w", context.Cause(ctx))
-		case <-t.C:
 		}
 	}
 }
@@ -491,7 +467,7 @@ func leads(ctx context.Context, m *Member) bool {
 // Close kills all members and removes the files that the cluster created. It is idempotent.
 func (c *Cluster) Close() {
 	c.close.Do(func() {
-		_ = c.each(func(m *Member) error {
+		_ = task.Each(c.Members(), func(m *Member) error {
 			m.KillSidecar()
 			m.Kill()
 			return nil

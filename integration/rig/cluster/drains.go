@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // drainPoll is the interval at which a DrainWatch asks each member. A cause lasts at least a second.
@@ -47,16 +49,13 @@ func (c *Cluster) WatchDrains(ctx context.Context) (*DrainWatch, error) {
 
 // awaitDrain returns true when m drains, or false when ctx is done.
 func awaitDrain(ctx context.Context, m *Member) bool {
-	tick := time.Tick(drainPoll)
 	for {
 		// If the member does not answer, the logs still tell.
 		if draining, _ := m.Draining(ctx); draining {
 			return true
 		}
 
-		select {
-		case <-tick:
-		case <-ctx.Done():
+		if !task.Sleep(ctx, drainPoll) {
 			return false
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -45,10 +46,8 @@ func (c *Cluster) AwaitChosenFabric(ctx context.Context) error {
 			return err
 		}
 
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, routesInterval) {
 			return context.Cause(ctx)
-		case <-time.After(routesInterval):
 		}
 	}
 }

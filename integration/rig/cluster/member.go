@@ -18,6 +18,8 @@ import (
 	"github.com/prometheus/procfs"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -192,19 +194,11 @@ func (m *Member) WaitAnswer(ctx context.Context) error {
 		return err
 	}
 	defer cli.Close()
-	t := time.NewTicker(probeEvery)
-	defer t.Stop()
-	for {
-		err := ready(ctx, cli)
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("member %s is not ready: %w (last error: %v)", m.Name, context.Cause(ctx), err)
-		case <-t.C:
-		}
+
+	if err := task.Retry(ctx, probeEvery, func() error { return ready(ctx, cli) }); err != nil {
+		return fmt.Errorf("member %s is not ready: %w (last error: %v)", m.Name, context.Cause(ctx), err)
 	}
+	return nil
 }
 
 func ready(ctx context.Context, cli *clientv3.Client) error {
@@ -241,10 +235,8 @@ func (m *Member) WaitPaused(ctx context.Context) error {
 		if err != nil || stat.State == "T" {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, time.Millisecond) {
 			return fmt.Errorf("wait for %s to pause: process state is %s: %w", m.Name, stat.State, context.Cause(ctx))
-		case <-time.After(time.Millisecond):
 		}
 	}
 }

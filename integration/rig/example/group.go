@@ -16,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -230,18 +231,10 @@ func (g *Group) Put(ctx context.Context, member int, key, value string) error {
 
 // PutEventually repeats Put until it succeeds or ctx is done.
 func (g *Group) PutEventually(ctx context.Context, member int, key, value string) error {
-	for {
-		err := g.Put(ctx, member, key, value)
-		if err == nil {
-			return nil
-		}
-
-		select {
-		case <-time.After(retryEvery):
-		case <-ctx.Done():
-			return fmt.Errorf("write through member %d: %w", member, err)
-		}
+	if err := task.Retry(ctx, retryEvery, func() error { return g.Put(ctx, member, key, value) }); err != nil {
+		return fmt.Errorf("write through member %d: %w", member, err)
 	}
+	return nil
 }
 
 // Get reads a value, or any other path, from a member.

@@ -17,8 +17,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -179,7 +179,7 @@ func (c *Control) announce(ctx context.Context) error {
 	fmt.Fprintln(log, "The faults affect all users of the cluster, whose requests can fail and whose leases can expire.")
 	if c.plan.Grace > 0 {
 		fmt.Fprintf(log, "Press Ctrl-C within %v to run none of these commands.\n", c.plan.Grace)
-		load.Sleep(ctx, c.plan.Grace)
+		task.Sleep(ctx, c.plan.Grace)
 	}
 	return context.Cause(ctx)
 }
@@ -215,24 +215,8 @@ func (c *Control) run(host int, purpose, script string, vars variables) error {
 	return nil
 }
 
-// eachHost calls each for all hosts.
 func (c *Control) eachHost(do func(host int) error) error {
-	var all []int
-	for host := range c.hosts {
-		all = append(all, host)
-	}
-	return each(all, do)
-}
-
-// each calls do for the hosts concurrently, and joins the errors.
-func each(hosts []int, do func(host int) error) error {
-	errs := make([]error, len(hosts))
-	var wg sync.WaitGroup
-	for i, host := range hosts {
-		wg.Go(func() { errs[i] = do(host) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return errors.Join(task.Map(len(c.hosts), do)...)
 }
 
 // Inject injects a fault into the process of a host, which can have one at a time. It does nothing if ctx is

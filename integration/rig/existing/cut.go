@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -41,7 +42,7 @@ func (c *Control) Cut(ctx context.Context, links []netns.Link) error {
 	// the delay between the commands would count as part of the failover.
 	c.cut = slices.Clone(links)
 	for _, hosts := range [][]int{connected, isolated} {
-		if err := each(hosts, c.applyCut); err != nil {
+		if err := task.Each(hosts, c.applyCut); err != nil {
 			return errors.Join(effect, err)
 		}
 	}

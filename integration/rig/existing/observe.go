@@ -15,7 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/base/printable"
 )
 
@@ -56,7 +56,7 @@ func (c *Cluster) AwaitStable(ctx context.Context, d time.Duration) (Leadership,
 			return Leadership{}, fmt.Errorf("the cluster is not stable after %v: %w: check the members' logs",
 				stableTimeout, err)
 		}
-		load.Sleep(ctx, stableInterval)
+		task.Sleep(ctx, stableInterval)
 	}
 	return Leadership{}, context.Cause(ctx)
 }

@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -59,39 +60,17 @@ func (c *Cluster) AwaitFull(ctx context.Context) error {
 	defer cancel()
 
 	// Each member has a goroutine, so that one that does not respond delays no other.
-	full := make(chan error, len(c.Members))
-	var wg sync.WaitGroup
-	for _, m := range c.Members {
-		wg.Go(func() {
-			if err := m.awaitFull(ctx); err != nil {
-				full <- fmt.Errorf("%s: %w", m.Name, err)
-				cancel()
+	return task.Each(c.Members, func(m *Member) error {
+		for task.Sleep(ctx, sizeInterval) {
+			st, err := m.status(ctx)
+			if err != nil {
+				continue
 			}
-		})
-	}
-
-	wg.Wait()
-	close(full)
-	return <-full
-}
-
-func (m *Member) awaitFull(ctx context.Context) error {
-	tick := time.NewTicker(sizeInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
+			if err := checkRoom(st, 0); err != nil {
+				cancel()
+				return fmt.Errorf("%s: %w", m.Name, err)
+			}
 		}
-
-		st, err := m.status(ctx)
-		if err != nil {
-			continue
-		}
-		if err := checkRoom(st, 0); err != nil {
-			return err
-		}
-	}
+		return nil
+	})
 }

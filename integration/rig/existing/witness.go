@@ -8,7 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -43,7 +43,7 @@ func newWitness(m *Member, fault timeline.Fault) *witness {
 	go func() {
 		defer close(w.result)
 		for ctx.Err() == nil {
-			load.Sleep(ctx, witnessInterval)
+			task.Sleep(ctx, witnessInterval)
 			if m.read(ctx, options...) == nil {
 				w.result <- fmt.Errorf("%w: %s served a read during %s: check that the command reaches that member, "+
 					"and that nothing restarts it or bypasses the firewall", ErrNoEffect, m.Name, fault)

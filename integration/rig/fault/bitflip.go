@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -108,15 +109,13 @@ func databasePath(m *cluster.Member) string {
 
 // awaitCommitted waits until the database file of m contains text.
 func awaitCommitted(ctx context.Context, m *cluster.Member, text string) error {
-	for tick := time.Tick(commitPoll); ; {
+	for {
 		content, err := os.ReadFile(databasePath(m))
 		if err != nil || bytes.Contains(content, []byte(text)) {
 			return err
 		}
 
-		select {
-		case <-tick:
-		case <-ctx.Done():
+		if !task.Sleep(ctx, commitPoll) {
 			return fmt.Errorf("wait for %q in the database file of %s: %w", text, m.Name, ctx.Err())
 		}
 	}

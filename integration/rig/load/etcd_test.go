@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
@@ -39,7 +40,7 @@ func (kv *faultyKV) Get(ctx context.Context, _ string, _ ...clientv3.OpOption) (
 func TestRequestsStillInFlightWhenClientsStopAreCounted(t *testing.T) {
 	after := func(d time.Duration, err error) func(context.Context) error {
 		return func(ctx context.Context) error {
-			if Sleep(ctx, d); ctx.Err() != nil {
+			if task.Sleep(ctx, d); ctx.Err() != nil {
 				return ctx.Err()
 			}
 			return err
@@ -60,7 +61,7 @@ func TestRequestsStillInFlightWhenClientsStopAreCounted(t *testing.T) {
 				kv := &faultyKV{put: tc.put, get: tc.get}
 				clients := StartSequential(t.Context(), []clientv3.KV{kv, &faultyKV{}}, DefaultDeadline, ledger.New(Prefix))
 				kv.faulty.Store(true)
-				Sleep(t.Context(), time.Second)
+				task.Sleep(t.Context(), time.Second)
 				if got := clients.Finish(); got.Failed != tc.failed || got.Slowest != tc.slowest || got.Sent < 400 {
 					t.Errorf("%v; want %d failures and %v", got, tc.failed, tc.slowest)
 				}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // A FixedRate is an open loop that starts operations at a fixed rate, whether or not earlier ones have
@@ -37,12 +38,10 @@ func (l FixedRate) Run(
 	latencies := make(measure.Values, max(1, int(l.Rate*d.Seconds())))
 	var wg sync.WaitGroup
 	begin := time.Now()
-	for i := 0; i < len(latencies) && ctx.Err() == nil; i++ {
+	for i := range latencies {
 		due := begin.Add(time.Duration(float64(i) * float64(time.Second) / l.Rate))
-		select {
-		case <-ctx.Done():
-			continue
-		case <-time.After(time.Until(due)):
+		if !task.Sleep(ctx, time.Until(due)) {
+			break
 		}
 
 		slot := <-free

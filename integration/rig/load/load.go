@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // An Op sends one request. It returns the raft term of the response, or 0 if that is of no interest.
@@ -165,9 +165,9 @@ func (c Closed) awaitNext(ctx context.Context, last Result) bool {
 	}
 
 	if last.Err != nil {
-		return Sleep(ctx, c.Backoff)
+		return task.Sleep(ctx, c.Backoff)
 	}
-	return Sleep(ctx, c.Think)
+	return task.Sleep(ctx, c.Think)
 }
 
 // Open is a loop that starts requests without waiting for earlier ones. All fields are required.
@@ -206,14 +206,6 @@ func (o Open) run(ctx context.Context, l *Load) {
 
 		// The schedule is absolute, so that late timers do not lower the rate.
 		due = due.Add(wait)
-		Sleep(ctx, time.Until(due))
+		task.Sleep(ctx, time.Until(due))
 	}
-}
-
-// Sleep waits for the duration d, or until ctx is done. It reports whether ctx is still live.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	if d > 0 {
-		chans.Await(ctx, time.After(d))
-	}
-	return ctx.Err() == nil
 }

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
@@ -18,7 +19,7 @@ const ms = time.Millisecond
 func TestLoopsPaceAndCountTheirRequests(t *testing.T) {
 	// A request takes 10 ms, and each loop is stopped after 95 ms.
 	clients := []Op{func(ctx context.Context) (uint64, error) {
-		Sleep(ctx, 10*ms)
+		task.Sleep(ctx, 10*ms)
 		return 1, ctx.Err()
 	}}
 	always := func(Result) bool { return true }

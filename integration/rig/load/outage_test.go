@@ -4,6 +4,8 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 func at(ms int) time.Time { return time.Unix(100, 0).Add(time.Duration(ms) * time.Millisecond) }
@@ -52,6 +54,6 @@ func TestLongestGapBetweenWritesIsTracked(t *testing.T) {
 func TestWaitsEndOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	Sleep(ctx, time.Hour)
+	task.Sleep(ctx, time.Hour)
 	NewFirstWrite(at(0), 1).Await(ctx, time.Hour)
 }

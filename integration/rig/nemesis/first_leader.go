@@ -8,8 +8,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -41,7 +41,7 @@ func (s *Scene) MoveLeader(ctx context.Context, name string) error {
 			return nil
 		case errors.Is(err, rpctypes.ErrPermissionDenied):
 			return fmt.Errorf("make %s the first leader: %w: use the user root, or remove first_leader", name, err)
-		case load.Sleep(trying, transferRest):
+		case task.Sleep(trying, transferRest):
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		default:

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -107,7 +107,7 @@ func requestChange(ctx context.Context, request string, send func(context.Contex
 		if err == nil {
 			return Change{Request: request}
 		}
-		if !errors.Is(err, rpctypes.ErrUnhealthy) || !load.Sleep(ctx, observeInterval) {
+		if !errors.Is(err, rpctypes.ErrUnhealthy) || !task.Sleep(ctx, observeInterval) {
 			return Change{Request: request, Error: err.Error(), TimedOut: time.Since(sent) >= minChangeWait}
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -137,10 +137,5 @@ func (v *victim) healWith(undo func() error) {
 func observe(ctx context.Context, check func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	for {
-		err := check()
-		if err == nil || !load.Sleep(ctx, observeInterval) {
-			return err
-		}
-	}
+	return task.Retry(ctx, observeInterval, check)
 }

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/base/chans"
 )
@@ -31,13 +31,10 @@ func (s *strike) excludes(in *timeline.Injection) bool {
 // each calls do for all victims concurrently, and joins the results.
 func (s *strike) each(do func(*victim) (string, error)) (observed string, err error) {
 	texts := make([]string, len(s.victims))
-	errs := make([]error, len(s.victims))
-
-	var wg sync.WaitGroup
-	for i, v := range s.victims {
-		wg.Go(func() { texts[i], errs[i] = do(v) })
-	}
-	wg.Wait()
+	errs := task.Map(len(s.victims), func(i int) (err error) {
+		texts[i], err = do(s.victims[i])
+		return err
+	})
 
 	texts = slices.DeleteFunc(texts, func(text string) bool { return text == "" })
 	return strings.Join(texts, "; "), errors.Join(errs...)

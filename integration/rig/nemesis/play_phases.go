@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -55,7 +55,7 @@ func (d *driver) followLog(ctx context.Context, member int, log *bufio.Reader) e
 		part, err := log.ReadString('\n')
 		line += part
 		if errors.Is(err, io.EOF) {
-			load.Sleep(ctx, logPollInterval)
+			task.Sleep(ctx, logPollInterval)
 			continue
 		}
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/fault"
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -101,7 +101,7 @@ func restore(ctx context.Context, v *victim) error {
 		return err
 	}
 	defer func() { _ = backup.Remove() }()
-	load.Sleep(ctx, backupAge)
+	task.Sleep(ctx, backupAge)
 
 	v.observed = v.name + " was started from a backup"
 	v.heal = v.replaceUnlessServing

@@ -10,8 +10,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/site"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -67,7 +67,7 @@ func newWatcher(s *Scene) *watcher {
 
 // poll polls a member until ctx is done.
 func (w *watcher) poll(ctx context.Context, member int) {
-	for load.Sleep(ctx, w.interval) {
+	for task.Sleep(ctx, w.interval) {
 		pid := w.hosts.incarnation(member)
 		polling, cancel := context.WithTimeout(ctx, statusTimeout)
 		status, _ := site.Status(polling, w.hosts.client(member))
@@ -127,7 +127,7 @@ func (w *watcher) awaitLeader(ctx context.Context) (leadership, error) {
 		if complete && l.responds {
 			return l, nil
 		}
-		if !load.Sleep(ctx, statusInterval) {
+		if !task.Sleep(ctx, statusInterval) {
 			return l, fmt.Errorf("wait for a leader before the timeline: %w", context.Cause(ctx))
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // leaderPoll is the pause before a member is asked for its leader again.
@@ -58,6 +58,6 @@ func (h *Host) pollStatus(ctx context.Context, statuses chan<- *etcdserverpb.Sta
 			case <-ctx.Done():
 			}
 		}
-		load.Sleep(ctx, leaderPoll)
+		task.Sleep(ctx, leaderPoll)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/guard"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -160,13 +161,13 @@ func (s *Set) Reboot(ctx context.Context, pids ...int) error {
 	if err := retryWhileBusy(ctx, func() error { return exited(killed) }); err != nil {
 		return fmt.Errorf("wait for the killed processes to exit: %w", err)
 	}
-	if err := s.each(func(d *Disk) error { return d.device.unmount(ctx, d.dir) }); err != nil {
+	if err := task.Each(s.disks, func(d *Disk) error { return d.device.unmount(ctx, d.dir) }); err != nil {
 		return err
 	}
 	if err := s.server.set(powerSetting, powerOn); err != nil {
 		return err
 	}
-	return s.each(func(d *Disk) error { return d.device.mount(d.dir) })
+	return task.Each(s.disks, func(d *Disk) error { return d.device.mount(d.dir) })
 }
 
 // exited returns EBUSY unless the processes of all the descriptors have exited.
@@ -185,23 +186,10 @@ func retryWhileBusy(ctx context.Context, try func() error) error {
 		if !errors.Is(err, unix.EBUSY) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, retryEvery) {
 			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
-		case <-time.After(retryEvery):
 		}
 	}
-}
-
-// each calls f for all disks concurrently. The caller holds s.mu.
-func (s *Set) each(f func(*Disk) error) error {
-	errs := make([]error, len(s.disks))
-	var wg sync.WaitGroup
-	for i, d := range s.disks {
-		wg.Go(func() { errs[i] = f(d) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
 }
 
 // truncate destroys all but the first n disks.
