@@ -180,6 +180,7 @@ func TestBrowserShowsOutageThatPausedMembersHaveMissed(t *testing.T) {
 	c := newCluster(t, cluster.Config{})
 	awaitWarmUp(t, c)
 	p, _ := openHealthy(t, dashboard.Config{Client: firstEndpoint(c)})
+	p.waitForText(".tile", "none seen") // The first election is no failover.
 
 	resume := pause(t, leaderFirst(t, c)[1:]...)
 	p.waitForMatch("#incidents li", `the quorum is lost.*ongoing for \d\d s`)
