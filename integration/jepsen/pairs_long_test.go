@@ -24,7 +24,7 @@ func TestPairsReportPlantedBugs(t *testing.T) {
 			before: ifRestarted + "LC_ALL=C sed -i s,set/,sez/,g $4/member/snap/db",
 			args:   "--conditions stock-voter --events kill",
 			code:   1,
-			want:   []string{"| UNSAFE", "etcd-dv: set: element", "etcd-dv: replicas: the members have different data"},
+			want:   []string{"| UNSAFE", "etcd-dv: set: operation", "etcd-dv: replicas: the members have different data"},
 		},
 		"crash": {
 			before: ifRestarted + "exit 1",
