@@ -17,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
@@ -68,11 +69,20 @@ func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Tri
 	defer cancel()
 
 	t := &trial{cfg: cfg, attack: a, stock: stock}
-	closeCluster, err := t.start(ctx)
-	defer closeCluster()
+	at, err := site.Open(ctx, t.site())
 	if err != nil {
 		return nil, err
 	}
+	defer at.Close()
+
+	t.cluster = at.Cluster
+	for _, h := range at.Hosts {
+		t.clients = append(t.clients, h.Client())
+		t.ids = append(t.ids, h.ID())
+	}
+	honest := slices.Sorted(slices.Values(t.ids[attacker+1:]))
+	t.victim = slices.Index(t.ids, honest[0])
+	t.witness = slices.Index(t.ids, honest[1])
 
 	err = t.arrange(ctx)
 	if err == nil && !t.Barred {
@@ -84,80 +94,35 @@ func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Tri
 	return &t.Trial, err
 }
 
-// start starts the cluster and its clients. The caller must call the result, even after an error.
-func (t *trial) start(ctx context.Context) (closeCluster func(), err error) {
-	closeCluster = func() {
-		for _, cli := range t.clients {
-			cli.Close()
-		}
-		if t.cluster == nil {
-			return
-		}
-
-		for _, m := range t.cluster.Members() {
-			m.Kill() // A graceful stop would wait for a leadership transfer.
-		}
-		t.cluster.Close()
+func (t *trial) site() site.Config {
+	honest := site.Server{Path: t.cfg.DV}
+	if t.cfg.Strict {
+		honest.Args = []string{"--dv-audit=strict"}
 	}
 
-	t.cluster, err = cluster.New(ctx, t.clusterConfig())
-	if err != nil {
-		return closeCluster, err
-	}
-	for i, m := range t.cluster.Members() {
-		cli, err := m.Client()
-		if err != nil {
-			return closeCluster, err
-		}
-		t.clients = append(t.clients, cli)
-
-		s, err := t.status(ctx, i)
-		if err != nil {
-			return closeCluster, err
-		}
-		t.ids = append(t.ids, s.Header.MemberId)
-	}
-
-	honest := slices.Sorted(slices.Values(t.ids[attacker+1:]))
-	t.victim = slices.Index(t.ids, honest[0])
-	t.witness = slices.Index(t.ids, honest[1])
-	return closeCluster, nil
-}
-
-func (t *trial) clusterConfig() cluster.Config {
-	c := cluster.Config{
-		Binary:  t.cfg.DV,
-		Size:    t.cfg.Members,
-		TLS:     true,
-		PeerTLS: true,
-		Env:     map[string]string{byzantine.Env: t.attack.Name},
-	}
-
-	var honestArgs, attackerArgs []string
+	var attackerArgs []string
 	if t.attack.Flag != "" {
 		attackerArgs = append(attackerArgs, t.attack.Flag)
 	}
 	if t.attack.IgnoresRollbacks {
 		attackerArgs = append(attackerArgs, "--dv-disable=rollback-detection")
 	}
-	if t.cfg.Strict {
-		honestArgs = append(honestArgs, "--dv-audit=strict")
-	}
 	if t.stock {
-		c.Binary = t.cfg.Stock
-		honestArgs = nil
+		honest = site.Server{Path: t.cfg.Stock, Stock: true}
 		attackerArgs = []string{"--dv-mode=off"}
 	}
 
-	c.Placement = func(i int, _ string) (cluster.Placement, error) {
-		p := cluster.Placement{Args: honestArgs}
-		if i == attacker {
-			p.Binary = t.cfg.Byzantine
-			p.Args = attackerArgs
-		}
-		return p, nil
+	env := map[string]string{byzantine.Env: t.attack.Name}
+	return site.Config{
+		Cluster: cluster.Config{Size: t.cfg.Members, TLS: true, PeerTLS: true, Env: env},
+		Server:  honest,
+		Adjust: func(host int, p *cluster.Placement) error {
+			if host == attacker {
+				*p = cluster.Placement{Binary: t.cfg.Byzantine, Args: attackerArgs}
+			}
+			return nil
+		},
 	}
-	return c
 }
 
 // arrange gives the attacker its role. It sets t.Barred if the honest members refuse that, as they must.
