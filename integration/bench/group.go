@@ -19,6 +19,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -149,8 +151,6 @@ func (g *group) openMember(id types.ID, n int, tls *transport.TLSInfo) (*member,
 func (g *group) waitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	tick := time.NewTicker(readyPoll)
-	defer tick.Stop()
 	for found := 0; ; {
 		err := g.ready()
 		if found++; err != nil {
@@ -159,10 +159,8 @@ func (g *group) waitReady(ctx context.Context) error {
 		if found == readyPolls {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, readyPoll) {
 			return fmt.Errorf("%s: members are not connected: %w: %w", g.sys.name, context.Cause(ctx), err)
-		case <-tick.C:
 		}
 	}
 }

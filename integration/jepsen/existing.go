@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -172,8 +173,7 @@ func (r *existingRun) awaitEnd(ctx context.Context) error {
 	defer end()
 
 	var full error
-	var watching sync.WaitGroup
-	watching.Go(func() {
+	stop := task.Start(ctx, func(ctx context.Context) {
 		full = r.cluster.AwaitFull(ctx)
 		end()
 	})
@@ -183,8 +183,7 @@ func (r *existingRun) awaitEnd(ctx context.Context) error {
 		// If a member does not recover, the checkers miss its final reads.
 		_, _ = r.awaitMembers(ctx)
 	}
-	end()
-	watching.Wait()
+	stop()
 	return cmp.Or(full, err)
 }
 

@@ -260,7 +260,7 @@ func (c ScenarioConfig) writers(s *system, sc Scenario) load.Closed {
 // impair injects the scenario's fault when it is due in a measurement of length d.
 func (sc Scenario) impair(ctx context.Context, o *outage, d time.Duration) error {
 	if sc.from == atStart {
-		o.adopt(o.system.impairment)
+		o.injection = o.system.impairment
 		return nil
 	}
 

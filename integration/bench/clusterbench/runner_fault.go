@@ -53,8 +53,9 @@ type faultRun struct {
 // An outage is the state and the outcome of a faultRun.
 type outage struct {
 	system *system
-	// undo, if not nil, undoes the fault. It is set by faultRun.disturb, usually through inject.
-	undo func(context.Context) error
+	// faultRun.disturb sets injection if it plays a timeline, and undo for any other fault.
+	injection *nemesis.Injection
+	undo      func(context.Context) error
 
 	// These fields describe the moment before the fault.
 	begin        time.Time
@@ -169,18 +170,9 @@ func (r faultRun) pollLeaders(ctx context.Context, o *outage) {
 }
 
 // inject injects a fault, and arranges for it to be healed.
-func (o *outage) inject(ctx context.Context, steps timeline.Timeline) error {
-	injection, err := o.system.inject(ctx, steps)
-	o.adopt(injection)
+func (o *outage) inject(ctx context.Context, steps timeline.Timeline) (err error) {
+	o.injection, err = o.system.inject(ctx, steps)
 	return err
-}
-
-// adopt arranges for a fault that is in progress to be healed.
-func (o *outage) adopt(injection *nemesis.Injection) {
-	o.undo = func(context.Context) error {
-		_, err := injection.Heal()
-		return err
-	}
 }
 
 // sleepUntil waits until the measurement has lasted for the given time, or until ctx is done.
@@ -197,13 +189,12 @@ func (o *outage) endMeasurement() {
 
 // heal undoes the fault. Later calls do nothing.
 func (o *outage) heal(ctx context.Context) error {
-	undo := o.undo
-	if undo == nil {
-		return nil
+	if undo := o.undo; undo != nil {
+		o.undo = nil
+		return undo(ctx)
 	}
-
-	o.undo = nil
-	return undo(ctx)
+	_, err := o.injection.Heal()
+	return err
 }
 
 // repair heals the fault, and waits until the cluster is stable again.

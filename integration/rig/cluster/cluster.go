@@ -390,10 +390,7 @@ func (c *Cluster) Client(members ...*Member) (*clientv3.Client, error) {
 	for _, m := range members {
 		urls = append(urls, m.ClientURL)
 	}
-	return c.client(urls)
-}
 
-func (c *Cluster) client(urls []string) (*clientv3.Client, error) {
 	tls, err := c.tls.client()
 	if err != nil {
 		return nil, err

@@ -44,17 +44,7 @@ func (m *Member) Transfers(ctx context.Context) (n uint64, err error) {
 
 // Draining reports whether the member fails its check for load balancers. Stock etcd never does.
 func (m *Member) Draining(ctx context.Context) (bool, error) {
-	client, err := m.HTTPClient()
-	if err != nil {
-		return false, err
-	}
-	defer client.CloseIdleConnections()
-
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.WebURL()+"/dv/serving", nil)
-	if err != nil {
-		return false, err
-	}
-	resp, err := client.Do(req)
+	resp, err := m.get(ctx, "/dv/serving")
 	if err != nil {
 		return false, fmt.Errorf("check whether %s drains: %w", m.Name, err)
 	}
@@ -66,5 +56,5 @@ func (m *Member) Draining(ctx context.Context) (bool, error) {
 	case http.StatusServiceUnavailable:
 		return true, nil
 	}
-	return false, fmt.Errorf("check whether %s drains: %s: %s", m.Name, req.URL, resp.Status)
+	return false, fmt.Errorf("check whether %s drains: %s: %s", m.Name, resp.Request.URL, resp.Status)
 }

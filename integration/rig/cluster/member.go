@@ -20,6 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/task"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 const (
@@ -169,17 +170,13 @@ func (m *Member) WaitReady(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := make(chan struct{})
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		select {
-		case <-p.done:
+	stop := task.Start(ctx, func(ctx context.Context) {
+		if chans.Await(ctx, p.done) {
 			cancel(fmt.Errorf("process exited: %w", p.err))
-		case <-stop:
 		}
 	})
-	defer wg.Wait()
-	defer close(stop)
+	defer stop()
+
 	if err := m.WaitAnswer(ctx); err != nil {
 		return fmt.Errorf("%w:\n%s", err, m.LogTail())
 	}
@@ -273,9 +270,7 @@ func (m *Member) Empty() error {
 }
 
 // Client returns a client that uses only this member. The caller must close it.
-func (m *Member) Client() (*clientv3.Client, error) {
-	return m.cluster.client([]string{m.ClientURL})
-}
+func (m *Member) Client() (*clientv3.Client, error) { return m.cluster.Client(m) }
 
 // HTTPClient returns a client for the member's HTTP endpoints. The caller must close its idle
 // connections.

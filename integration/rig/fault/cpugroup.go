@@ -1,6 +1,7 @@
 package fault
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/guard"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -115,14 +117,9 @@ func (g *CPUGroup) Throttled() error {
 
 // Close removes the group. Its processes must have exited.
 func (g *CPUGroup) Close() error {
-	deadline := time.Now().Add(rmdirTimeout)
-	for {
-		err := os.Remove(g.dir)
-		if err == nil || time.Now().After(deadline) {
-			return err
-		}
-		time.Sleep(rmdirInterval)
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), rmdirTimeout)
+	defer cancel()
+	return task.Retry(ctx, rmdirInterval, func() error { return os.Remove(g.dir) })
 }
 
 func (g *CPUGroup) write(name, text string) error {

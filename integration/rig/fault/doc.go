@@ -1,5 +1,5 @@
 // Package fault injects storage and CPU faults into the members of a test cluster. Package cluster kills and pauses
-// their processes, and package netns breaks their links. The catalog in package nemesis builds on these three.
+// their processes, and package netns breaks their links. Package nemesis builds on these three.
 //
 //   - A [SyncGate] delays or blocks a process's fsync calls. It works on any file system and without root.
 //   - A [FreezableDisk] blocks all writes inside the kernel, and needs root. Use it where the sidecar must detect the

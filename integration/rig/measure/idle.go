@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
+
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
@@ -39,10 +41,8 @@ func AwaitIdle(ctx context.Context, pids ...int) error {
 		if busy == 0 {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !task.Sleep(ctx, idleWindow) {
 			return fmt.Errorf("process %d keeps writing although it has no load: %w", busy, context.Cause(ctx))
-		case <-time.After(idleWindow):
 		}
 	}
 }

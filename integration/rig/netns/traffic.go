@@ -1,14 +1,10 @@
 package netns
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"strconv"
-	"strings"
+
+	"github.com/prometheus/procfs"
 )
 
 // Traffic counts the packets and bytes that members have sent.
@@ -28,31 +24,16 @@ func (h *Hosts) NoSegments(ctx context.Context) error {
 // Sent returns the total traffic that the members' devices have transmitted.
 func (h *Hosts) Sent() (sum Traffic, err error) {
 	for _, m := range h.members {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", m.Pid()))
+		proc, err := procfs.NewProc(m.Pid())
 		if err != nil {
 			return sum, err
 		}
-		t, err := parseTraffic(text, device)
+		devices, err := proc.NetDev()
 		if err != nil {
 			return sum, err
 		}
-		sum.Packets += t.Packets
-		sum.Bytes += t.Bytes
+		sum.Packets += devices[device].TxPackets
+		sum.Bytes += devices[device].TxBytes
 	}
 	return sum, nil
-}
-
-// parseTraffic extracts a device's transmit counters from the contents of /proc/net/dev, where
-// bytes and packets are the ninth and tenth columns. See proc_net_dev(5).
-func parseTraffic(text []byte, device string) (t Traffic, err error) {
-	for lines := bufio.NewScanner(bytes.NewReader(text)); lines.Scan(); {
-		name, rest, _ := strings.Cut(lines.Text(), ":")
-		if f := strings.Fields(rest); strings.TrimSpace(name) == device && len(f) >= 10 {
-			var errs [2]error
-			t.Bytes, errs[0] = strconv.ParseUint(f[8], 10, 64)
-			t.Packets, errs[1] = strconv.ParseUint(f[9], 10, 64)
-			return t, errors.Join(errs[:]...)
-		}
-	}
-	return t, fmt.Errorf("/proc/net/dev has no traffic counters for device %s", device)
 }

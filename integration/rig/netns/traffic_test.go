@@ -6,20 +6,6 @@ import (
 	"testing"
 )
 
-func TestTransmitCountersAreParsedFromProcNetDev(t *testing.T) {
-	const text = `Inter-|   Receive                                                |  Transmit
- face |bytes    packets errs drop fifo frame compressed multicast|bytes    packets errs drop fifo colls carrier compressed
-    lo:     1       2    0    0    0     0          0         0        3       4    0    0    0     0       0          0
-  eth0: 1111       22    0    0    0     0          0         0     3333      44    0    0    0     0       0          0
-`
-	if got, err := parseTraffic([]byte(text), "eth0"); err != nil || got != (Traffic{44, 3333}) {
-		t.Errorf("%+v, %v", got, err)
-	}
-	if _, err := parseTraffic([]byte(text), "eth1"); err == nil {
-		t.Error("parseTraffic() succeeded for a missing device")
-	}
-}
-
 func TestTrafficCounterCountsEachSentPacket(t *testing.T) {
 	l := links(t, 2)
 	e := newEchoes(t, &l.Hosts)
