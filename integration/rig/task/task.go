@@ -1,4 +1,3 @@
-// Package task waits, retries and runs functions concurrently.
 package task
 
 import (

@@ -1,0 +1,2 @@
+// Package task waits, retries and runs functions concurrently.
+package task
