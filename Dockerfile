@@ -8,7 +8,7 @@
 # for the laboratory have their own files in integration/deploy/images.
 #
 # GO_IMAGE must provide go, make, git, bash and CA certificates.
-ARG GO_IMAGE=golang:1.26-bookworm
+ARG GO_IMAGE=golang:1.27-bookworm
 FROM ${GO_IMAGE} AS build
 # Overrides the default Go module proxy.
 ARG GOPROXY

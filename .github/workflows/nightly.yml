@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests need root for network namespaces, and some download Debian packages.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --shm-size=10g
     timeout-minutes: 350
     strategy:

@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The RDMA variant is linked with this system's C library. buildah needs the privileges.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged
     timeout-minutes: 60
     steps:

@@ -103,7 +103,7 @@ func checkHost(arch, debianVersion string) error {
 	if !strings.HasPrefix(debianVersion, "12.") {
 		return fmt.Errorf("%w: this host does not run Debian 12, whose packages the virtual machine consists of: "+
 			"install Docker or Podman, and repeat the command in a container:\n"+
-			`docker run --rm -it -v "$PWD":/src -w /src -e GOFLAGS=-buildvcs=false golang:1.26-bookworm`,
+			`docker run --rm -it -v "$PWD":/src -w /src -e GOFLAGS=-buildvcs=false golang:1.27-bookworm`,
 			guard.ErrUnavailable)
 	}
 	return nil

@@ -154,7 +154,7 @@ func TestReplaceDirectiveUsesRelativePathInsideModule(t *testing.T) {
 
 func TestGenerateReportsMissingServerModule(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module example.org/empty\n\ngo 1.26\n"), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module example.org/empty\n\ngo 1.27\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	_, err := Generate(t.Context(), Options{Root: dir})

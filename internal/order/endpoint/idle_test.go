@@ -48,7 +48,7 @@ func TestPublishedStateIsUnchangedWhileOnlyClockAdvances(t *testing.T) {
 	if bytes.Equal(sent, was) {
 		t.Error("the section did not change after an agreed frame was sent")
 	}
-	if b.Barrier().HasRow(1, a.cfg.Incarnation, barrierSection(sent)) {
+	if b.ViewChange().HasRow(1, a.cfg.Incarnation, barrierSection(sent)) {
 		t.Error("HasRow() = true for a section that was never received")
 	}
 	if a.Idle() {
@@ -57,7 +57,7 @@ func TestPublishedStateIsUnchangedWhileOnlyClockAdvances(t *testing.T) {
 	if _, err := b.Row(b.now, row(version+2, sent), true); err != nil {
 		t.Fatal(err)
 	}
-	if b.Idle() && !b.Barrier().HasRow(1, a.cfg.Incarnation, barrierSection(sent)) {
+	if b.Idle() && !b.ViewChange().HasRow(1, a.cfg.Incarnation, barrierSection(sent)) {
 		t.Error("the receiver ignored a changed section")
 	}
 }

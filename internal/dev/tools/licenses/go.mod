@@ -1,6 +1,6 @@
 module github.com/raftdv/dv/internal/dev/tools/licenses
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/google/go-licenses/v2
 
