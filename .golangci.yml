@@ -8,6 +8,8 @@ linters:
   enable:
     - modernize
   settings:
+    modernize:
+      disable: [embedlit] # A literal is clearer if it names the embedded type.
     staticcheck:
       # staticcheck's own defaults, without ST1005, because configuration
       # errors begin with the capitalized name of a field.

@@ -18,7 +18,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/testcert"
 )
 
@@ -47,7 +46,7 @@ type cluster struct {
 
 // inCluster runs a test with the addresses of the parties 1 to size, none of which is open yet.
 func inCluster(t *testing.T, size int, test func(t *testing.T, c *cluster)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, peers: map[fabric.MemberID]string{}}
 		for i := 1; i <= size; i++ {
 			c.peers[fabric.MemberID(i)] = "http://" + address(fabric.MemberID(i))

@@ -5,19 +5,19 @@ import (
 	"fmt"
 	"maps"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/ordered"
 )
 
 // withParties runs a test with three parties of Example_barrier, in virtual time. The function pause cuts
 // the third party off for a while.
 func withParties(t *testing.T, test func(t *testing.T, parties []*party, pause func(time.Duration))) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var network memnet.Network
 		urls := map[fabric.MemberID]string{}
 		for id := fabric.MemberID(1); id <= 3; id++ {

@@ -4,9 +4,9 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // receiveKind returns the next event, which must have the given kind.
@@ -20,7 +20,7 @@ func receiveKind(t *testing.T, g *Group, want Kind) Event {
 }
 
 func TestGroupGivesEachWayOfSendingItsOwnKind(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := deadlineContext(t)
 		gs := newTestGroups(t, inMemory, 2).openAll()
 		sender := gs[0]
@@ -49,7 +49,7 @@ func TestGroupGivesEachWayOfSendingItsOwnKind(t *testing.T) {
 }
 
 func TestGroupReportsViewsToAllAndNoticesToAJoiner(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		all := openCounters(p, nil)
 		before := all[0].State().View

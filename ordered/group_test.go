@@ -21,7 +21,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
@@ -200,7 +199,7 @@ func (q *eventQueue) waiting() int {
 
 // All members send concurrently and deliver the same sequence.
 func TestGroupDeliversInSameOrderEverywhere(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { testGroupDeliversInSameOrderEverywhere(t, inMemory) })
+	synctest.Test(t, func(t *testing.T) { testGroupDeliversInSameOrderEverywhere(t, inMemory) })
 }
 
 func testGroupDeliversInSameOrderEverywhere(t *testing.T, fabricName string) {
@@ -252,7 +251,7 @@ func testGroupDeliversInSameOrderEverywhere(t *testing.T, fabricName string) {
 // The group continues without a stopped member. The member then restarts from its saved state and
 // rejoins as a new instance.
 func TestGroupSurvivesMemberRestart(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { testGroupSurvivesMemberRestart(t, inMemory) })
+	synctest.Test(t, func(t *testing.T) { testGroupSurvivesMemberRestart(t, inMemory) })
 }
 
 func testGroupSurvivesMemberRestart(t *testing.T, fabricName string) {
@@ -299,7 +298,7 @@ func testGroupSurvivesMemberRestart(t *testing.T, fabricName string) {
 }
 
 func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		gs := p.openAll()
 		for _, g := range gs {
@@ -399,7 +398,7 @@ func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until 
 // A member that does not call Receive is excluded and queues a bounded number of messages. It
 // rejoins once it receives again.
 func TestGroupExcludesSlowReaderUntilItCatchesUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gs, until := startBusyGroup(t, 200*time.Millisecond)
 		waitForView(t, gs[0], 2)
 		n := gs[2].events.waiting()
@@ -416,7 +415,7 @@ func TestGroupExcludesSlowReaderUntilItCatchesUp(t *testing.T) {
 
 // A member that never calls Receive is excluded and is not readmitted.
 func TestGroupDoesNotReadmitMemberThatNeverCallsReceive(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gs, _ := startBusyGroup(t, 100*time.Millisecond)
 		waitForView(t, gs[0], 2)
 		was := gs[0].State().Views
@@ -432,7 +431,7 @@ func TestGroupDoesNotReadmitMemberThatNeverCallsReceive(t *testing.T) {
 
 // The event queue is bounded even on a member that sends but never receives.
 func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, n := range []int{1, 3} {
 			p := newTestGroups(t, inMemory, n)
 			const most, window = 32, 16
@@ -475,7 +474,7 @@ func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
 // Members that stopped before their first view must not be mistaken for members that lost their
 // disks.
 func TestGroupFormsAfterRestartBeforeFirstView(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		for _, id := range p.voters {
 			if err := p.open(id).Close(); err != nil {
@@ -526,7 +525,7 @@ func (p *scriptedPort) deliver(from fabric.MemberID, n int) (done <-chan struct{
 // The group is closed while a Deliver call that is blocked on the full event queue is processing
 // earlier frames, and more frames are queued.
 func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &scriptedPort{}
 		g, err := Open(Config{
 			ID: 1, Dir: t.TempDir(), MaxEvents: 2,
@@ -597,7 +596,7 @@ func TestGroupStateCountsHowOftenMemberWasExcluded(t *testing.T) {
 }
 
 func TestGroupReportsInvalidConfigAndState(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		err := Config{
 			MaxEvents:       -1,
 			MaxBacklog:      1,
@@ -652,7 +651,7 @@ func (a *stateQueryingHandler) Handle(_ context.Context, r slog.Record) error {
 
 // Calling State from the group's own logger must not deadlock.
 func TestGroupLoggerMayCallState(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
 		logs := &stateQueryingHandler{Handler: slog.DiscardHandler}
 		p.tune = func(c *Config) {
@@ -682,7 +681,7 @@ func TestGroupLoggerMayCallState(t *testing.T) {
 
 // A sender can identify its own messages by comparing Ticket.ID with the delivered event.
 func TestGroupSendResultIdentifiesDeliveredMessage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 1)
 		g := p.openAll()[0]
 		waitForView(t, g, 1)
@@ -716,7 +715,7 @@ func (s slowToClose) Close() error {
 // A second call to Close must not return while the first is in progress, because the directory may
 // still be written.
 func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 1)
 		s := slowToClose{closing: make(chan struct{}), let: make(chan struct{})}
 		p.tune = func(c *Config) {
@@ -746,7 +745,7 @@ func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
 // The group keeps working when members are closed and reopened with the same directories, one at a
 // time or all at once. Every send eventually succeeds or fails.
 func TestGroupCompletesEverySendAcrossRestarts(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { testGroupCompletesEverySendAcrossRestarts(t, inMemory) })
+	synctest.Test(t, func(t *testing.T) { testGroupCompletesEverySendAcrossRestarts(t, inMemory) })
 }
 
 func testGroupCompletesEverySendAcrossRestarts(t *testing.T, fabricName string) {

@@ -4,16 +4,16 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // A member that forgot its vote in a restart could vote for another view with the same number.
 func TestGroupInstallsNoViewUntilAMajorityHasSavedItsVotes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gs := newTestGroups(t, inMemory, 3).openAll()
 		for _, g := range gs {
 			waitForView(t, g, 3)

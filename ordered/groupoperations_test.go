@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -36,7 +35,7 @@ func TestBurstSlowsTheSendersAndExcludesNobody(t *testing.T) {
 		{name: "durable", slow: []int{2}, senders: 1, durable: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				// Syncs take real time, so a durable group gets fewer and slower messages.
 				scale := 1
 				if c.durable {
@@ -73,7 +72,7 @@ func TestBurstSlowsTheSendersAndExcludesNobody(t *testing.T) {
 }
 
 func TestOneBigMessageDoesNotExcludeASlowReceiver(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *Config) {
 			cfg.MaxEvents = 512
 			cfg.Window = 64
@@ -91,7 +90,7 @@ func TestOneBigMessageDoesNotExcludeASlowReceiver(t *testing.T) {
 }
 
 func TestGroupSendWaitsForAViewAndSaysWhyItTimedOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		first := openCounter(p, 1, nil)
 		if _, err := first.TrySend(fabric.ClassAgreed, nil); !errors.Is(err, ErrNotReady) {
@@ -126,7 +125,7 @@ func TestGroupSendWaitsForAViewAndSaysWhyItTimedOut(t *testing.T) {
 
 // Member 1 stops first, so its state is stale. It is the first to return.
 func TestGroupTotalRestartKeepsNewestState(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { testTotalRestartKeepsNewestState(t, inMemory) })
+	synctest.Test(t, func(t *testing.T) { testTotalRestartKeepsNewestState(t, inMemory) })
 }
 
 func testTotalRestartKeepsNewestState(t *testing.T, fabricName string) {
@@ -168,7 +167,7 @@ func testTotalRestartKeepsNewestState(t *testing.T, fabricName string) {
 }
 
 func TestGroupLogIsTrimmedAtSnapshots(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const maxHistory = 50 * entryOverhead
 		p := newTestGroups(t, inMemory, 1)
 		tune := func(cfg *Config) {
@@ -212,7 +211,7 @@ func TestOpenRefusesDamagedDirectoryAndMemberRecoversWithoutIt(t *testing.T) {
 		"truncated snapshot": {pattern: "spool/*", damage: func(path string) error { return os.Truncate(path, 1) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				p := newTestGroups(t, inMemory, 3)
 				tune := func(cfg *Config) {
 					cfg.Durable = true
@@ -251,7 +250,7 @@ func TestOpenRefusesDamagedDirectoryAndMemberRecoversWithoutIt(t *testing.T) {
 
 // Two members are started as new ones after losing their directories, and form another group.
 func TestMemberStopsIfItsLogContradictsTheGroup(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		all := openCounters(p, durably)
 		for range 3 {
@@ -280,7 +279,7 @@ func TestMemberStopsIfItsLogContradictsTheGroup(t *testing.T) {
 }
 
 func TestMemberWithoutDurableStopsAndTheGroupContinues(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		first, _, third := openCounter(p, 1, durably), openCounter(p, 2, durably), openCounter(p, 3, nil)
 		first.add(t, 1)
@@ -291,7 +290,7 @@ func TestMemberWithoutDurableStopsAndTheGroupContinues(t *testing.T) {
 }
 
 func TestGroupWaitDeliveredWaitsForRestore(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 1)
 		tune := func(cfg *Config) {
 			cfg.Durable = true
@@ -323,7 +322,7 @@ func TestGroupWaitDeliveredWaitsForRestore(t *testing.T) {
 }
 
 func TestGroupDirIsLockedAndTiedToItsMember(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
 		all := openCounters(p, nil)
 		open := func(change func(*Config)) error {
@@ -373,7 +372,7 @@ func produceBatch(t *testing.T, producer *counter, n int) {
 }
 
 func TestGroupLeaveDeliversWhatWasSentProducedAndSealed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		all := openCounters(newTestGroups(t, inMemory, 3), nil)
 		produceBatch(t, all[0], 1000)
 		ticket, _ := all[0].Send(t.Context(), fabric.ClassAgreed, nil)
@@ -389,7 +388,7 @@ func TestGroupLeaveDeliversWhatWasSentProducedAndSealed(t *testing.T) {
 }
 
 func TestGroupCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, graceful := range []bool{false, true} {
 			all := openCounters(newTestGroups(t, inMemory, 2), nil)
 			all[1].stop() // No view can form without it.
@@ -410,7 +409,7 @@ func TestGroupCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
 
 // Each member leaves as soon as the previous one has been opened again, before that one has the state.
 func TestGroupRollingRestartWithLeaveKeepsVolatileState(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		all := openCounters(p, nil)
 		all[0].add(t, 10)
@@ -428,7 +427,7 @@ func TestGroupRollingRestartWithLeaveKeepsVolatileState(t *testing.T) {
 func TestGroupLastMemberToLeaveGivesUpAndReportsTheLostState(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode mode) {
 		for _, n := range []int{1, 3} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				all := openCounters(newTestGroups(t, inMemory, n), func(cfg *Config) { cfg.Durable = mode == modeDurable })
 				errs := make([]error, n)
 				var leavers sync.WaitGroup
@@ -447,7 +446,7 @@ func TestGroupLastMemberToLeaveGivesUpAndReportsTheLostState(t *testing.T) {
 }
 
 func TestGroupThatCannotFormWarnsAboutFounding(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
 		forgetful := func(cfg *Config) { os.Mkdir(cfg.Dir, 0o700) }
 		first, _ := openCounter(p, 1, forgetful), openCounter(p, 2, forgetful)
@@ -459,7 +458,7 @@ func TestGroupThatCannotFormWarnsAboutFounding(t *testing.T) {
 }
 
 func TestUndeliveredReplyIsNotReportedAsUnsent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var all []*counter
 		all = openCounters(newTestGroups(t, inMemory, 2), func(cfg *Config) {
 			cfg.Answer = func(Query) []byte {
@@ -480,7 +479,7 @@ func TestUndeliveredReplyIsNotReportedAsUnsent(t *testing.T) {
 
 func TestGroupQueryGetsOneStateFromAllMembers(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode mode) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *Config) { cfg.Durable = mode == modeDurable })
 			all[2].perMessage.Store(int64(time.Millisecond))
 			var sender sync.WaitGroup
@@ -522,7 +521,7 @@ func TestGroupQueryNamesMembersThatLeaveOrCannotAnswer(t *testing.T) {
 		"no function": {wantErr: "member 3: set Config.Answer"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				released := make(chan struct{})
 				defer close(released)
 				var all []*counter

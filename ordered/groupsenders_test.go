@@ -3,11 +3,11 @@ package ordered
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestGroupTakesTheOwnerOfARowFromItsLink(t *testing.T) {
@@ -31,7 +31,7 @@ func TestGroupTakesTheOwnerOfARowFromItsLink(t *testing.T) {
 
 // Two members list each other, but each has founded a group of its own.
 func TestGroupDeliversNoDirectMessageFromAnotherGroup(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
 		var gs []*Group
 		for _, id := range p.voters {

@@ -14,11 +14,11 @@ import (
 	"sync"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/bulkhash"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
@@ -71,7 +71,7 @@ func waitForEmptySpools(t *testing.T, gs ...*Group) {
 }
 
 func TestGroupDeliversLargeMessages(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { testGroupDeliversLargeMessages(t, inMemory) })
+	synctest.Test(t, func(t *testing.T) { testGroupDeliversLargeMessages(t, inMemory) })
 }
 
 func testGroupDeliversLargeMessages(t *testing.T, fabricName string) {
@@ -134,7 +134,7 @@ func (h stallingHash) Sum(b []byte) []byte {
 }
 
 func TestGroupInterruptedLargeSendDeliversNothingAndDelaysNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, want := range []error{context.Canceled, ErrClosed} {
 			gs := openPatient(t, inMemory, 3)
 			resume := stallDisk(t, gs[2])
@@ -166,7 +166,7 @@ func TestGroupInterruptedLargeSendDeliversNothingAndDelaysNothing(t *testing.T) 
 }
 
 func TestGroupRejectsInvalidLargeAndKeyedSends(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gs, ctx := openPatient(t, inMemory, 2), deadlineContext(t)
 		g, one := gs[0], []fabric.MemberID{1}
 		key := Key{View: g.State().View.Number, Producers: one}
@@ -199,7 +199,7 @@ func TestGroupRejectsInvalidLargeAndKeyedSends(t *testing.T) {
 }
 
 func TestGroupReturnsNoEventAfterALostLargeMessage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		g, ctx := openPatient(t, inMemory, 1)[0], deadlineContext(t)
 		g.Receive(ctx) // the view
 		g.SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("large"))
@@ -215,7 +215,7 @@ func TestGroupReturnsNoEventAfterALostLargeMessage(t *testing.T) {
 }
 
 func TestGroupEndsKeyAfterAllItsMessages(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { testGroupEndsKeyAfterAllItsMessages(t, inMemory) })
+	synctest.Test(t, func(t *testing.T) { testGroupEndsKeyAfterAllItsMessages(t, inMemory) })
 }
 
 func testGroupEndsKeyAfterAllItsMessages(t *testing.T, fabricName string) {
@@ -343,7 +343,7 @@ func (j *journal) write(t *testing.T, data []byte) {
 }
 
 func TestGroupContinuesWhileJoinerRestores(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { testGroupContinuesWhileJoinerRestores(t, inMemory) })
+	synctest.Test(t, func(t *testing.T) { testGroupContinuesWhileJoinerRestores(t, inMemory) })
 }
 
 func testGroupContinuesWhileJoinerRestores(t *testing.T, fabricName string) {
@@ -376,7 +376,7 @@ func testGroupContinuesWhileJoinerRestores(t *testing.T, fabricName string) {
 }
 
 func TestGroupLeavesAndReportsErrorIfRestoreFails(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		first, _, third := openJournal(p, 1, nil), openJournal(p, 2, nil), openJournal(p, 3, nil)
 		waitForView(t, first.Group, 3)

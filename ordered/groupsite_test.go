@@ -8,12 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -39,7 +39,7 @@ type site struct {
 
 // atSite runs a test of durable members.
 func atSite(t *testing.T, test func(*testing.T, *site)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		test(t, &site{
 			t:       t,
 			root:    t.TempDir(),

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"maps"
 	"testing"
+	"testing/synctest"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // checkMetric compares the values of a metric, keyed by the label local, with want.
@@ -34,7 +34,7 @@ func checkMetric(t *testing.T, registry *prometheus.Registry, name string, want 
 }
 
 func TestGroupMetricsArePerMemberAndEndWithClose(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		registry := prometheus.NewPedanticRegistry()
 		all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *Config) { cfg.Registerer = registry })
 		all[0].add(t, 5)
@@ -51,7 +51,7 @@ func TestGroupMetricsArePerMemberAndEndWithClose(t *testing.T) {
 }
 
 func TestGroupThatFailsToOpenLeavesTheRegistryUnchanged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		registry := prometheus.NewPedanticRegistry()
 		openCounters(newTestGroups(t, inMemory, 1), func(cfg *Config) { cfg.Registerer = registry })
 

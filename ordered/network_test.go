@@ -8,7 +8,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
@@ -50,7 +49,7 @@ func waitForAddress(t *testing.T, g *Group, id fabric.MemberID) {
 }
 
 func TestGroupFollowsAddedAndRemovedPeers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		gs := p.openAll()
 		waitForView(t, gs[0], 3)

@@ -12,7 +12,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // startWithFallback starts member 1 of the voters 1 and 2, which has no URL for member 2 and no Ready loop.
@@ -33,7 +32,7 @@ func messageTo1(typ raftpb.MessageType, from, term uint64) *raftpb.Message {
 }
 
 func TestStepAcceptsOnlyWhatPlainRaftSends(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, err := startWithFallback(t, raft.NewMemoryStorage())
 		must(t, err)
 		defer n.Stop()
@@ -52,7 +51,7 @@ func TestStepAcceptsOnlyWhatPlainRaftSends(t *testing.T) {
 }
 
 func TestStepOfSnapshotDoesNotWaitForReadyLoop(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, err := startWithFallback(t, raft.NewMemoryStorage())
 		must(t, err)
 		defer n.Stop()

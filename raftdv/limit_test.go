@@ -12,12 +12,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -106,7 +106,7 @@ func TestLeaderRefusesWhatPlainRaftRefuses(t *testing.T) {
 		"above the limit":   {sized(0, 2*testLimit), sized(1, 1)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startLimited(t, 3, Config{DisableFastElections: true})
 				leader := c.members[1]
 
@@ -122,7 +122,7 @@ func TestLeaderRefusesWhatPlainRaftRefuses(t *testing.T) {
 }
 
 func TestLeaderCommitsWhatItAcceptsWhileAFollowerCompetes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startLimited(t, 3, Config{})
 		leader := c.members[1]
 		values := mixedSizes(300)
@@ -146,7 +146,7 @@ func TestRetriesCommitAsMuchAsPlainRaftAtTheLimit(t *testing.T) {
 	values := mixedSizes(150)
 	for _, id := range []uint64{1, 2} {
 		committed := func(cfg Config) (n int) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startLimited(t, 3, cfg)
 				accepted := c.members[id].offer(t, values, time.Millisecond)
 				if id != 1 && len(accepted) != len(values) {
@@ -185,7 +185,7 @@ func TestLimitBoundsMemoryWithoutAMajority(t *testing.T) {
 
 	for name, id := range map[string]uint64{"leader": 1, "follower": 2} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				const count, size = 200, 30_000
 				c := startLimited(t, 4, Config{DisableFastElections: true})
 				c.partition(1, 2)
@@ -210,7 +210,7 @@ func TestLimitBoundsMemoryWithoutAMajority(t *testing.T) {
 
 // The leader drops all proposals until it gives up a transfer to a member that has stopped.
 func TestLeaderKeepsLittleMoreThanTheLimitDuringATransfer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const size = 10_000
 		c := startLimited(t, 3, Config{})
 		leader := c.members[1]
@@ -232,7 +232,7 @@ func TestLeaderKeepsLittleMoreThanTheLimitDuringATransfer(t *testing.T) {
 }
 
 func TestFailedProposalDoesNotUseUpTheLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startLimited(t, 1, Config{})
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -258,7 +258,7 @@ func (c *lateContext) Done() <-chan struct{} {
 
 // A single voter that is idle has no Readys, from which it would learn that raft has not taken an attempt.
 func TestProposalCanceledDuringTheCallDoesNotUseUpTheLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startLimited(t, 1, Config{})
 		for i := range 20 {
 			ctx := new(lateContext)
@@ -276,7 +276,7 @@ func TestProposalCanceledDuringTheCallDoesNotUseUpTheLimit(t *testing.T) {
 
 // The transport joins the proposals that a follower has forwarded together.
 func TestLeaderAdmitsJoinedProposalsOneByOne(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startLimited(t, 3, Config{})
 		leader := c.members[1]
 		values := []string{sized(0, testLimit/2), sized(1, testLimit/2), sized(2, testLimit/2)}
@@ -292,7 +292,7 @@ func TestLeaderAdmitsJoinedProposalsOneByOne(t *testing.T) {
 }
 
 func TestConfChangeIsNotRefusedForTheLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startLimited(t, 3, Config{})
 		leader := c.members[1]
 
@@ -306,7 +306,7 @@ func TestConfChangeIsNotRefusedForTheLimit(t *testing.T) {
 // A program that proposes from its Ready loop holds up the Readys that would make room.
 func TestProposeAtTheLimitDoesNotWaitForAReady(t *testing.T) {
 	for _, id := range []uint64{1, 2} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := startLimited(t, 3, Config{})
 			began := time.Now()
 			c.members[id].offer(t, mixedSizes(100), 0)
@@ -320,7 +320,7 @@ func TestProposeAtTheLimitDoesNotWaitForAReady(t *testing.T) {
 func TestRefusedProposalsNeverCommitAndNoneCommitsTwice(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { testLimitUnderFaults(t, seed) })
+			synctest.Test(t, func(t *testing.T) { testLimitUnderFaults(t, seed) })
 		})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -14,7 +15,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -66,7 +66,7 @@ func TestStartRefusesVoterWithoutURL(t *testing.T) {
 
 // The transport panics on a malformed URL, so the node must check each source of URLs.
 func TestMalformedURLNeverReachesTransport(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const bad = "http://no-port"
 		c := startCluster(t, 1, Config{})
 		m := c.members[1]
@@ -93,7 +93,7 @@ func TestMalformedURLNeverReachesTransport(t *testing.T) {
 }
 
 func TestDirServesOneMemberAtATime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		start := func(id, clusterID uint64) error {
 			rc, cfg := single(t)
@@ -113,7 +113,7 @@ func TestDirServesOneMemberAtATime(t *testing.T) {
 }
 
 func TestStartRefusesUsedDirWithEmptyStorage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		m := c.members[1]
 		m.stop()
@@ -126,7 +126,7 @@ func TestStartRefusesUsedDirWithEmptyStorage(t *testing.T) {
 }
 
 func TestLargestProposalIsCommittedAndLargerOneIsRefused(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		if err := c.members[1].Propose(t.Context(), make([]byte, MaxProposal+1)); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("Propose returned %v, want ErrTooLarge", err)
@@ -137,7 +137,7 @@ func TestLargestProposalIsCommittedAndLargerOneIsRefused(t *testing.T) {
 
 // The program skips entries that it has applied, but its storage does not have their configuration.
 func TestRestartRefusesOutdatedConfState(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		m := c.members[1]
 		restart := func() error {
@@ -175,7 +175,7 @@ func TestNodeFailsWhenReadyLoopNeglectsDuty(t *testing.T) {
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				rc, cfg := single(t)
 				cfg.ConfChangeTimeout = 200 * time.Millisecond
 				n, err := StartNode(rc, onlyFirst, cfg)
@@ -199,7 +199,7 @@ func TestNodeFailsWhenReadyLoopNeglectsDuty(t *testing.T) {
 }
 
 func TestRejectedConfChangeIsAcceptedAfterAdvance(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		rc, cfg := single(t)
 		n, err := StartNode(rc, onlyFirst, cfg)
 		must(t, err)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,7 +16,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/raftdv/grpcconn"
@@ -77,7 +77,7 @@ func TestClusterFailsOverAndSendsSnapshotOnEveryNetwork(t *testing.T) {
 		"gRPC":       func(c *testCluster) { c.connect = overGRPC(c, mutualTLS()) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, Config{Audit: true, SuspectAfter: suspectAfter})
 				configure(c)
 				c.start(3)
@@ -96,7 +96,7 @@ func TestClusterFailsOverAndSendsSnapshotOnEveryNetwork(t *testing.T) {
 }
 
 func TestMaxConnectionAgeOfGRPCCausesNoElection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		age := keepalive.ServerParameters{MaxConnectionAge: time.Second, MaxConnectionAgeGrace: time.Second}
 		c := newCluster(t, Config{})
 		c.connect = overGRPC(c, mutualTLS(), grpc.KeepaliveParams(age))
@@ -145,7 +145,7 @@ func checkRecoveryFromSnapshot(t *testing.T, c *testCluster) {
 
 // Member 4 knows the cluster ID and accepts any server. Only its certificate differs.
 func TestMutualTLSKeepsOutUnknownMemberWithoutCertificate(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		config, other := mutualTLS(), mutualTLS()
 		other.InsecureSkipVerify = true
 		for _, trusted := range []bool{false, true} {

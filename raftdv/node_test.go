@@ -10,19 +10,19 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // Raft's own timers need at least 900ms to replace a leader.
 func TestFailoverIsFasterThanRaftTimers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const limit = 500 * time.Millisecond
 		failover := func(cfg Config) time.Duration {
 			c := startCluster(t, 3, cfg)
@@ -44,7 +44,7 @@ func TestFailoverIsFasterThanRaftTimers(t *testing.T) {
 
 // Without a limit, raft would hand a follower's whole backlog to the transport at once.
 func TestLeaderLimitsBytesInFlightToFollower(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const backlogBytes = 64 << 20
 		c := startCluster(t, 3, Config{})
 
@@ -62,7 +62,7 @@ func TestLeaderLimitsBytesInFlightToFollower(t *testing.T) {
 func TestLostProposalIsCommittedExactlyOnce(t *testing.T) {
 	for _, disable := range []bool{false, true} {
 		t.Run(fmt.Sprint("DisableRetry=", disable), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, Config{DisableRetry: disable})
 				c.partition(1)
 				for _, p := range []struct {
@@ -97,7 +97,7 @@ func TestLostProposalIsCommittedExactlyOnce(t *testing.T) {
 }
 
 func TestReadIsAnsweredAcrossLeaderChange(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		m := c.members[2]
 		c.partition(1)
@@ -113,7 +113,7 @@ func TestReadIsAnsweredAcrossLeaderChange(t *testing.T) {
 // A commit index need not be synced, so a restarted member may know of fewer commits than it has
 // applied. Raft answers the reads of a sole voter before it has committed an entry of its own term.
 func TestRestartedSoleVoterDoesNotAnswerReadWithOldCommitIndex(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		m := c.members[1]
 		written := m.appliedIndex()
@@ -151,7 +151,7 @@ func TestRestartedSoleVoterDoesNotAnswerReadWithOldCommitIndex(t *testing.T) {
 
 // Raft lets a leader answer reads alone if there is one voter, even if that is another member.
 func TestDemotedLeaderDoesNotAnswerReadsAlone(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 2, Config{})
 		old := c.members[1]
 		must(t, old.ProposeConfChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: &old.id}))
@@ -186,7 +186,7 @@ func commitEarly(c *testCluster) {
 
 // The transport offers both features only if it is told what is stored.
 func TestPlainReadyLoopGetsEarlyCommitAndQuorumReads(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{EarlyCommit: true, QuorumReads: true})
 		commitEarly(c)
 		m, i := c.members[3], 0
@@ -206,7 +206,7 @@ func TestPlainReadyLoopGetsEarlyCommitAndQuorumReads(t *testing.T) {
 func TestMinorityDoesNotCommitEarlyAfterClusterHasGrown(t *testing.T) {
 	for _, stale := range []bool{false, true} {
 		t.Run(fmt.Sprint("stale members=", stale), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, Config{EarlyCommit: true, DisableFastElections: true})
 				c.add(4)
 				c.add(5)
@@ -238,7 +238,7 @@ func TestMinorityDoesNotCommitEarlyAfterClusterHasGrown(t *testing.T) {
 // A follower commits a write while the leader hears nothing. Raft would answer the leader's read
 // with the commit index at the time of the request, which is below that write.
 func TestLeaderReadCoversWriteThatFollowerCommittedEarly(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{EarlyCommit: true, DisableFastElections: true})
 		leader, follower := c.members[1], c.members[2]
 		commitEarly(c)
@@ -279,7 +279,7 @@ func waitSameEpoch(c *testCluster, voters int) {
 
 // Member 3 misses the entry that adds member 4, and receives a snapshot instead.
 func TestEpochAndURLsSurviveSnapshotAndRestart(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{OrderedDelivery: true})
 		m := c.members[3]
 		m.stop()
@@ -306,7 +306,7 @@ func TestEpochAndURLsSurviveSnapshotAndRestart(t *testing.T) {
 }
 
 func TestMemberJoinsFromSnapshotThatPredatesIt(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		c.members[1].compact(t)
 		m := c.add(4)
@@ -320,7 +320,7 @@ func TestMemberJoinsFromSnapshotThatPredatesIt(t *testing.T) {
 }
 
 func TestRemovedLeaderStopsAndItsIDIsNotReused(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		removed, m := c.members[1], c.members[2]
 		must(t, m.ProposeConfChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: &removed.id}))
@@ -342,7 +342,7 @@ func TestRemovedLeaderStopsAndItsIDIsNotReused(t *testing.T) {
 }
 
 func TestJointChangeUsesURLsFromAddPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		first, cc := c.members[1], new(raftpb.ConfChangeV2)
 		for _, m := range []*testMember{c.newMember(2), c.newMember(3)} {
@@ -361,7 +361,7 @@ func TestJointChangeUsesURLsFromAddPeer(t *testing.T) {
 }
 
 func TestClusterRestartsWithAllOptions(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{EarlyCommit: true, QuorumReads: true, Audit: true, OrderedDelivery: true})
 		c.members[2].compact(t)
 		for _, m := range c.members {
@@ -386,7 +386,7 @@ func TestClusterRestartsWithAllOptions(t *testing.T) {
 }
 
 func TestMemberThatLostItsLogFailsWithRollbackError(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		m := c.members[3]
 		c.write(3, "acknowledged")
@@ -405,7 +405,7 @@ func TestMemberThatLostItsLogFailsWithRollbackError(t *testing.T) {
 
 // The leader is slow to reach the two restarted members, but faster than raft's election timeout.
 func TestMemberWithOldLogStopsBeforeAFastElectionUsesItsVote(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		lagging := c.members[2]
 		damaged := c.members[3]
@@ -451,7 +451,7 @@ func TestMemberWithOldLogStopsBeforeAFastElectionUsesItsVote(t *testing.T) {
 
 // Members are stopped and restarted, the leader included, while every member proposes and reads.
 func TestStopUnderLoadEndsCallsAndDuplicatesNoProposal(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{EarlyCommit: true, QuorumReads: true})
 		// Work takes no virtual time, so a stop meets calls in progress only if they begin at the same
 		// instant. The clients and the stops therefore follow one beat.
@@ -496,7 +496,7 @@ func TestStopUnderLoadEndsCallsAndDuplicatesNoProposal(t *testing.T) {
 }
 
 func TestOnlyLeaderAcceptsProposalsWithoutForwarding(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		for _, id := range []uint64{2, 3, 1} {
 			c.members[id].stop()

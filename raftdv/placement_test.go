@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/internal/core/placement"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -26,7 +26,7 @@ func (c *testCluster) leadsEverywhere(id uint64) bool {
 }
 
 func TestPreferredNodeTakesOverWithoutLosingOrReorderingProposals(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, Config{PlaceLeader: true})
 		c.syncTime = 3 * time.Millisecond
 		c.start(3)
@@ -66,7 +66,7 @@ func TestLeaderPriorityRequiresPlaceLeaderAndItsRange(t *testing.T) {
 		"no effect without PlaceLeader": {LeaderPriority: 1},
 		"use -100 to 100":               {LeaderPriority: 101, PlaceLeader: true},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, cfg)
 			m := c.newMember(1)
 			_, err := StartNode(raftConfig(1, m.storage), []raft.Peer{{ID: 1}}, c.config(m))

@@ -6,12 +6,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -26,7 +26,7 @@ func newSlowCluster(t *testing.T, cfg Config) *testCluster {
 func withAndWithoutRetries(t *testing.T, test func(*testing.T, *testCluster)) {
 	for _, disable := range []bool{false, true} {
 		t.Run(fmt.Sprint("DisableRetry=", disable), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { test(t, newSlowCluster(t, Config{DisableRetry: disable})) })
+			synctest.Test(t, func(t *testing.T) { test(t, newSlowCluster(t, Config{DisableRetry: disable})) })
 		})
 	}
 }
@@ -143,7 +143,7 @@ func TestProposalsKeepTheirOrderWhenTheLeaderChanges(t *testing.T) {
 		"leader hands over": func(leader *testMember) { leader.TransferLeadership(leader.ctx, 1, 3) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newSlowCluster(t, Config{})
 				c.start(3)
 				m := c.members[2]
@@ -165,7 +165,7 @@ func TestProposalsKeepTheirOrderWhenTheLeaderChanges(t *testing.T) {
 func TestDroppedProposalsKeepTheirOrder(t *testing.T) {
 	for _, id := range []uint64{1, 2} {
 		t.Run(fmt.Sprint("member=", id), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, Config{})
 				c.members[3].stop()
 				leader := c.members[1]

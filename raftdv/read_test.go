@@ -4,12 +4,11 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A withholdingStorage provides no snapshot while withholds is set.
@@ -27,7 +26,7 @@ func (s withholdingStorage) Snapshot() (*raftpb.Snapshot, error) {
 
 // The follower gets a read index from the leader long before it gets the entries.
 func TestReadAtLaggingFollowerCoversEarlierWrites(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var withholds atomic.Bool
 		c := newCluster(t, Config{})
 		c.wrapStorage = func(m *testMember) raft.Storage {
@@ -55,7 +54,7 @@ func TestReadAtLaggingFollowerCoversEarlierWrites(t *testing.T) {
 }
 
 func TestReadThatTimesOutIsNotAnswered(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		isolated := c.members[3]
 		c.partition(isolated.id)

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -64,7 +64,7 @@ func (s *stall) observe(t *testing.T) {
 func TestEntryIsNotCommittedWhileOnlyOneMemberHasStoredIt(t *testing.T) {
 	for working, stalled := range map[uint64][2]uint64{1: {2, 3}, 2: {1, 3}} {
 		t.Run(fmt.Sprint("member ", working), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, Config{EarlyCommit: true})
 				c.write(working, "second")
 				c.waitApplied("second")
@@ -86,7 +86,7 @@ func TestEntryIsNotCommittedWhileOnlyOneMemberHasStoredIt(t *testing.T) {
 
 // A voter that forgot its vote in a restart could elect a second leader for the same term.
 func TestVoteIsSentOnlyAfterItIsStored(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		candidate := c.members[2]
 		hasVote := func(rd raft.Ready) bool { return rd.HardState.GetVote() == candidate.id }
@@ -113,7 +113,7 @@ func (c *testCluster) leaveBehind(m *testMember) uint64 {
 }
 
 func TestSnapshotIsAcknowledgedOnlyAfterItIsStored(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		leader, lagging := c.members[1], c.members[3]
 		index := c.leaveBehind(lagging)

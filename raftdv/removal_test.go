@@ -10,7 +10,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -30,7 +29,7 @@ func (c *testCluster) change(typ raftpb.ConfChangeType, id uint64) {
 }
 
 func TestMemberThatRaftAddsAgainIsAccepted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		c.add(2)
 		m := c.add(3) // The others know its URL only from the log.
@@ -62,7 +61,7 @@ func TestMemberThatRaftAddsAgainIsAccepted(t *testing.T) {
 func TestLaggingMemberFormsMajorityWithMemberThatWasAddedAgain(t *testing.T) {
 	for _, missed := range []string{"while down", "while cut off", "and compacted"} {
 		t.Run(missed, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 4, Config{})
 				lagging := c.members[2]
 				returned := c.members[3]
@@ -103,7 +102,7 @@ func TestLaggingMemberFormsMajorityWithMemberThatWasAddedAgain(t *testing.T) {
 }
 
 func TestRemovedMemberStopsOnceAMajorityConfirmsItsRemoval(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		removed := c.members[3]
 		removed.stop()
@@ -123,7 +122,7 @@ func TestRemovedMemberStopsOnceAMajorityConfirmsItsRemoval(t *testing.T) {
 func TestDroppedPromotionIsRetriedUnlessARemovalOvertookIt(t *testing.T) {
 	for _, pending := range []raftpb.ConfChangeType{raftpb.ConfChangeRemoveNode, raftpb.ConfChangeUpdateNode} {
 		for _, proposer := range []uint64{1, 2} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, Config{})
 				leader := c.members[1]
 				c.change(raftpb.ConfChangeAddLearnerNode, 3)

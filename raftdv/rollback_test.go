@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -79,7 +79,7 @@ func TestRolledBackMemberWaitsForTheVoterThatHasItsLostWrite(t *testing.T) {
 		"all options": {EarlyCommit: true, QuorumReads: true, OrderedDelivery: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, cfg)
 				c.forgetWrite()
 
@@ -100,7 +100,7 @@ func TestRolledBackMemberWaitsForTheVoterThatHasItsLostWrite(t *testing.T) {
 }
 
 func TestClusterGoesOnWithoutTheAwaitedVoterIfDetectionIsTurnedOff(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		c.forgetWrite()
 		delete(c.members, 1)

@@ -8,9 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestWritesThroughFollowerOnLimitedLinkKeepUpWithLeader(t *testing.T) {
@@ -24,7 +23,7 @@ func TestWritesThroughFollowerOnLimitedLinkKeepUpWithLeader(t *testing.T) {
 	// measure returns the number of writes through a member. Member 1 leads.
 	measure := func(at uint64) int64 {
 		var done atomic.Int64
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, Config{})
 			c.connect = throttled(func(_, _ uint64) int64 { return linkRate })
 			c.start(3)

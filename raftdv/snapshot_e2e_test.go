@@ -5,14 +5,14 @@ package raftdv
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
 // The test sends many megabytes, which takes seconds under the race detector.
 func TestPlainStorageSendsSnapshotLargerThanMessageLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		leader := c.members[1]
 		data := bytes.Repeat([]byte("abc"), snapshot.MaxMessage/3+1)

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/teststream"
 )
@@ -68,7 +68,7 @@ func (c *testCluster) outrun(value string, stopped ...uint64) {
 }
 
 func TestSlowReceiverDoesNotDelayStreamToAnotherMember(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const slow, healthy = 4, 5
 		c := newCluster(t, Config{})
 		c.stream(nil)
@@ -96,7 +96,7 @@ func TestSlowReceiverDoesNotDelayStreamToAnotherMember(t *testing.T) {
 }
 
 func TestSnapshotThatRaftIgnoresIsDiscarded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, Config{})
 		maySave := make(chan struct{})
 		saving := c.stream(maySave)
@@ -148,7 +148,7 @@ func awaitDelayedSnapshot(t *testing.T, err error) *testCluster {
 }
 
 func TestSlowSnapshotOfPlainStorageDelaysNoWrite(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := awaitDelayedSnapshot(t, nil)
 		began := time.Now()
 		c.write(2, "meanwhile")
@@ -164,7 +164,7 @@ func TestSlowSnapshotOfPlainStorageDelaysNoWrite(t *testing.T) {
 }
 
 func TestNodeFailsIfItsStorageCannotProvideSnapshot(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		leader := awaitDelayedSnapshot(t, io.ErrUnexpectedEOF).members[1]
 		<-leader.Done()
 		if err := leader.Err(); !errors.Is(err, io.ErrUnexpectedEOF) {

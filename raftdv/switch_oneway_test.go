@@ -7,12 +7,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/memnet"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // checkLosesNoCall writes and reads through p for longer than any timeout of the Nodes' network.
@@ -42,7 +42,7 @@ func (c *switchCluster) failDials(fails func(from, to string) bool) {
 }
 
 func TestNodeThatWasAddedWithWrongURLLosesNoWritesAndIsReported(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		warnings := warningCounter{text: "reached only over the fallback"}
 		setup := switchSetups["default"]
 		setup.log = &warnings
@@ -76,7 +76,7 @@ func TestNodeLosesNoWritesIfDialsFailInOneDirection(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newSwitchCluster(t, switchSetups["single loop and all features"])
 				defer c.close()
 
@@ -111,7 +111,7 @@ func (w *warningCounter) Write(record []byte) (int, error) {
 }
 
 func TestNodeWarnsOfRunningPeerThatItCannotDial(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		warnings := warningCounter{text: "cannot dial a peer"}
 		c := newSwitchCluster(t, switchSetup{log: &warnings})
 		defer c.close()

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -18,7 +19,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/status"
@@ -264,7 +264,7 @@ func (p *process) isDeposedDuring(f func()) bool {
 }
 
 func TestSwitchCheckerFindsDeposedLeader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetup{})
 		defer c.close()
 
@@ -419,7 +419,7 @@ func (c *switchCluster) switchBackAndForth(rounds int) {
 func testSwitch(t *testing.T, rounds int) {
 	for name, setup := range switchSetups {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { newSwitchCluster(t, setup).switchBackAndForth(rounds) })
+			synctest.Test(t, func(t *testing.T) { newSwitchCluster(t, setup).switchBackAndForth(rounds) })
 		})
 	}
 }
@@ -445,7 +445,7 @@ func (c *switchCluster) failover(silent bool) time.Duration {
 func TestFailoverIsFastOnceAllHaveSwitched(t *testing.T) {
 	// measure founds a cluster of kind k, and switches the given members to Node.
 	measure := func(cfg raftdv.Config, silent bool, k kind, switched ...uint64) (took time.Duration) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newSwitchCluster(t, switchSetup{cfg: cfg})
 			defer c.close()
 
@@ -490,7 +490,7 @@ func (c *switchCluster) awaitRoutes(routes []string, mode string) {
 }
 
 func TestNodesUseFallbackWhileTheirNetworkIsCut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetups["default"])
 		defer c.close()
 		c.found(withNode)
@@ -515,7 +515,7 @@ func TestNodesUseFallbackWhileTheirNetworkIsCut(t *testing.T) {
 }
 
 func TestBlockedPortOfAllNodesCausesNoElection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetups["default"])
 		defer c.close()
 		c.found(withNode)
@@ -539,7 +539,7 @@ func TestBlockedPortOfAllNodesCausesNoElection(t *testing.T) {
 }
 
 func TestProposalsUseFallbackAsSoonAsLeaderDoes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetups["default"])
 		defer c.close()
 		c.found(withNode)
@@ -558,7 +558,7 @@ func TestProposalsUseFallbackAsSoonAsLeaderDoes(t *testing.T) {
 }
 
 func TestNodeStartsWithDirThatMissedChanges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetups["default"])
 		defer c.close()
 		c.found(withNode)
@@ -578,7 +578,7 @@ func TestNodeStartsWithDirThatMissedChanges(t *testing.T) {
 }
 
 func TestOnlyTheLeaderCallsAPlainMemberUnreachable(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetups["single loop and all features"])
 		defer c.close()
 		c.found(plainRaft)
@@ -601,7 +601,7 @@ func TestOnlyTheLeaderCallsAPlainMemberUnreachable(t *testing.T) {
 }
 
 func TestNodeFollowsPlainLeaderWithoutURL(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetups["single loop and all features"])
 		defer c.close()
 		c.found(withNode)
@@ -624,7 +624,7 @@ func TestNodeFollowsPlainLeaderWithoutURL(t *testing.T) {
 }
 
 func TestAuditDoesNotBlameNodeForEntriesOfPlainPredecessor(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetups["single loop and all features"])
 		defer c.close() // This checks the findings.
 		c.found(plainRaft)

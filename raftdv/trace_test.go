@@ -13,7 +13,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -51,7 +50,7 @@ func traceError(trace iter.Seq2[status.TraceEntry, error]) (err error) {
 }
 
 func TestTraceShowsTheSameLeadershipTransferAtAllNodes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startOrderedCluster(t)
 		c.write(1, "before")
 		c.waitApplied("before")
@@ -88,7 +87,7 @@ func TestTraceShowsTheSameLeadershipTransferAtAllNodes(t *testing.T) {
 }
 
 func TestBlockedReaderDelaysNoWriteAndThenGetsTheNewEntries(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startOrderedCluster(t)
 		m := c.members[1]
 		ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
@@ -114,7 +113,7 @@ func TestBlockedReaderDelaysNoWriteAndThenGetsTheNewEntries(t *testing.T) {
 }
 
 func TestTraceWithoutFollowEndsAlthoughWritesContinue(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startOrderedCluster(t)
 		c.write(1, "first")
 		time.Sleep(time.Second)
@@ -131,7 +130,7 @@ func TestTraceWithoutFollowEndsAlthoughWritesContinue(t *testing.T) {
 }
 
 func TestTraceEndsWithItsContextOrTheNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := startOrderedCluster(t).members[1]
 		n := m.Node
 		follow := status.TraceOptions{Follow: true}
@@ -156,7 +155,7 @@ func TestTraceEndsWithItsContextOrTheNode(t *testing.T) {
 }
 
 func TestTraceFailsWithoutOrderedDelivery(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := startCluster(t, 1, Config{}).members[1]
 		if err := traceError(m.Trace(t.Context(), status.TraceOptions{})); !errors.Is(err, ErrNotOrdered) {
 			t.Errorf("the trace ended with %v, want ErrNotOrdered", err)

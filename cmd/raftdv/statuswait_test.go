@@ -5,10 +5,10 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/ops/cli/clitest"
 	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
@@ -58,7 +58,7 @@ func TestWaitRequiresTenUnbrokenSecondsOfYes(t *testing.T) {
 			wantAfter: 63 * s,
 		},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			tc.cfg.stop = "etcd1"
 			began := time.Now()
 			err := runOKToStop(t.Context(), tc.cfg, scriptedInspector(tc.hangs), io.Discard)

@@ -4,9 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // plantedBug names a bug in the reference port, the case that must detect it, and a substring of
@@ -118,7 +117,7 @@ func TestSuiteFindsPlantedBugs(t *testing.T) {
 
 // find runs the case for the planted bug and fails if it does not report the expected message.
 func (p *plantedBug) find(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		found := Violations(t, refFactory(p.bug), p.name)
 		time.Sleep(time.Minute) // Some bugs leave handler calls running after Close.
 

@@ -14,7 +14,4 @@
 //
 // Unlike a simulation on fabric/sim, a test is not deterministic: Go's scheduler orders the goroutines,
 // and raft draws random timeouts. Check properties that hold in every order.
-//
-// In Go 1.26, the race detector can crash the process if two threads fire timers of one bubble at the
-// same moment (go.dev/issue/78156). Use go test -race -cpu 1, which still finds races.
 package memnet

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const urlA, urlB, urlC = "http://10.0.0.1:1", "http://10.0.0.2:1", "http://10.0.0.3:1"
@@ -27,7 +25,7 @@ type testNetwork struct {
 }
 
 func withHosts(t *testing.T, f func(*testing.T, *testNetwork)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := &testNetwork{t: t, listeners: map[string]net.Listener{}, dial: map[string]DialFunc{}}
 		defer n.Close()
 		for _, url := range []string{urlA, urlB, urlC} {

@@ -6,11 +6,10 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/nettest"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestConnectionsConformToNetConn(t *testing.T) {
@@ -25,7 +24,7 @@ func TestConnectionsConformToNetConn(t *testing.T) {
 }
 
 func TestNetworkReturnsErrorsOfSocketsInVirtualTime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var n Network
 		l, err := n.Listen("127.0.0.2:0")
 		expectError(t, "listen", err, nil)

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/internal/base/priority"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A slowConn has a queue without a limit, which one byte leaves in each timePerByte.
@@ -34,7 +34,7 @@ func newSlowWriter(timePerByte time.Duration) (*backlogWriter, *slowConn) {
 }
 
 func TestShortQueueKeepsSlowLinkBusyWithoutBacklog(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
 		w, conn := newSlowWriter(time.Microsecond)
 
@@ -53,7 +53,7 @@ func TestShortQueueKeepsSlowLinkBusyWithoutBacklog(t *testing.T) {
 }
 
 func TestWriteThatWaitsForRoomEndsWithConnection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w, _ := newSlowWriter(time.Hour)
 		time.AfterFunc(time.Second, func() {
 			w.c.mu.Lock()

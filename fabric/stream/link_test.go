@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -40,7 +39,7 @@ func twoPortsWith(t *testing.T, cfg Config) (a, b *Port, ra, rb *recorder) {
 // When a connection is replaced, its unacknowledged frames must be reported as lost, sequence
 // numbers must continue, and the receiver must report exactly the lost frames as a gap.
 func TestReplacingConnectionReportsUnackedFramesAsLostAtBothEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := twoPorts(t)
 		first, done := attachSend(t, a, checksumSession)
 		go drain(first) // Read everything but never acknowledge.
@@ -84,7 +83,7 @@ func TestReplacingConnectionReportsUnackedFramesAsLostAtBothEnds(t *testing.T) {
 }
 
 func TestPartlySentFrameIsReportedAsMissingAfterReconnect(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := twoPorts(t)
 		near, far := net.Pipe()
 		if _, err := a.AttachSend(remote, checksumSession, near, nil); err != nil {
@@ -135,7 +134,7 @@ func waitAllAcked(t *testing.T, p *Port) {
 }
 
 func TestPeerRestartClosesOldConnections(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		out, sendDone := attachSend(t, p, Session{PeerIncarnation: 5, Checksum: true})
@@ -186,7 +185,7 @@ func TestPeerRestartClosesOldConnections(t *testing.T) {
 // When a peer is removed and added again, the sequence numbers of frames to it must restart at 1
 // without causing a gap.
 func TestRemovingAndAddingPeerRestartsSequenceNumbers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := twoPorts(t)
 		for round := range 3 {
 			connect(t, a, b)
@@ -225,7 +224,7 @@ func TestRemovingAndAddingPeerRestartsSequenceNumbers(t *testing.T) {
 // Handler calls for one peer must stay serialized and ordered, even if the peer is removed and
 // added again during a call.
 func TestHandlerCallsStaySerializedWhenPeerIsRemovedAndAddedAgain(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{gate: make(chan struct{})}
 		p := newTestPort(t, Config{}, r)
 		w := &wire{has: fabric.HasCRC}
@@ -307,7 +306,7 @@ func TestInvalidCallsReturnErrors(t *testing.T) {
 }
 
 func TestLargeFramesAreReassembled(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := twoPorts(t)
 		a.cfg.MaxFrame, b.cfg.MaxFrame = 8<<20, 8<<20
 		a.caps.MaxFrame = 8 << 20
@@ -361,7 +360,7 @@ func TestLargeFramesAreReassembled(t *testing.T) {
 // Reassembly must use memory only for fragments that have arrived, and must release large buffers
 // afterwards.
 func TestReassemblyMemoryIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		const total = 500 * fragmentLen
 		p := newTestPort(t, Config{MaxFrame: total}, r)
@@ -418,7 +417,7 @@ func maximizeWindows(p *Port) {
 }
 
 func TestControlFramesOvertakeQueuedBulkData(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		far, _ := attachSend(t, p, checksumSession)
@@ -453,7 +452,7 @@ func TestControlFramesOvertakeQueuedBulkData(t *testing.T) {
 }
 
 // The window must limit the unacknowledged bytes on a connection, and acks must let sending resume.
-func TestWindowLimitsUnackedBytes(t *testing.T) { bubble.Test(t, testWindow) }
+func TestWindowLimitsUnackedBytes(t *testing.T) { synctest.Test(t, testWindow) }
 
 func testWindow(t *testing.T) {
 	r := &recorder{}
@@ -509,7 +508,7 @@ func testWindow(t *testing.T) {
 }
 
 func TestEmptyQueueAcceptsFrameLargerThanItsLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		cfg := Config{}
 		cfg.Queues[fabric.LaneControl].Bytes = 1000
@@ -526,7 +525,7 @@ func TestEmptyQueueAcceptsFrameLargerThanItsLimit(t *testing.T) {
 // Send must flush every destination, even if there are more than the maxTouched connections for
 // which it defers flushing.
 func TestSendFlushesManyDestinations(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		var to []fabric.MemberID

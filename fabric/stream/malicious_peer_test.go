@@ -5,10 +5,10 @@ import (
 	"errors"
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -106,7 +106,7 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := &recorder{}
 				p := newTestPort(t, Config{MaxFrame: 1 << 20}, r)
 				far, done := attachReceive(t, p, Session{PeerIncarnation: 1, Checksum: true}, nil)
@@ -176,7 +176,7 @@ func TestInvalidPrefaceClosesConnection(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := &recorder{}
 				p := newTestPort(t, Config{}, r)
 				s := Session{PeerIncarnation: 1, Checksum: true}
@@ -238,7 +238,7 @@ func TestInvalidAcksCloseConnection(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := &recorder{}
 				p := newTestPort(t, Config{}, r)
 				far, done := attachSend(t, p, Session{PeerIncarnation: 1, Checksum: true})
@@ -283,7 +283,7 @@ func checkThirdLost(t *testing.T, r *recorder, want error) {
 // Valid acks must not close the connection. This shows that TestInvalidAcksCloseConnection does not
 // pass merely because every ack is rejected.
 func TestValidAcksKeepConnectionOpen(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		far, _ := attachSend(t, p, Session{PeerIncarnation: 1, Checksum: true})

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"net"
 	"testing"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
+	"testing/synctest"
 )
 
 // A peer that crashes in the middle of a TLS record must be reported like a peer that crashes
@@ -14,7 +13,7 @@ import (
 func TestTruncatedTLSRecordCountsAsPeerClosed(t *testing.T) {
 	for name, last := range map[string][]byte{"between": nil, "within": {0x17, 3, 3, 0, 64, 1, 2, 3}} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := &recorder{}
 				p := newTestPort(t, Config{}, r)
 				near, far := net.Pipe()

@@ -4,10 +4,10 @@ package stream
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // slowLink is an experiment that overloads a link with a long queue before its bottleneck.
@@ -88,7 +88,7 @@ func TestControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 		"10 Gbit/s, 0.05 ms": {rate: 10e9 / 8, delay: 50 * time.Microsecond, duration: time.Second / 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, l.run)
+			synctest.Test(t, l.run)
 			if bound := l.delay + 4*targetQueueDelay; l.control > bound || l.ended > 0 {
 				t.Errorf("a control frame took %v, want at most %v; %d connections ended", l.control, bound, l.ended)
 			}
@@ -105,7 +105,7 @@ func TestControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 func TestVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	for mbit, control := range map[float64]time.Duration{0.5: 4 * time.Second, 1: 2 * time.Second} {
 		l := slowLink{rate: int(mbit * 1e6 / 8), delay: 5 * time.Millisecond, duration: 40 * time.Second}
-		bubble.Test(t, l.run)
+		synctest.Test(t, l.run)
 		if l.ended > 0 || l.busy < 0.7 || l.control > control {
 			t.Errorf("%v Mbit/s: %d connections ended, the link was %.0f%% busy, a control frame took %v",
 				mbit, l.ended, l.busy*100, l.control)
@@ -122,7 +122,7 @@ func TestNonAdaptiveSendWindowsDelayControlFrames(t *testing.T) {
 			maximizeWindows(p)
 		}
 	}
-	bubble.Test(t, l.run)
+	synctest.Test(t, l.run)
 	if l.control < l.delay+4*targetQueueDelay && l.ended == 0 {
 		t.Errorf("negative control: max control frame latency was only %v, and no connection was closed", l.control)
 	}
@@ -133,7 +133,7 @@ func TestBulkWindowsAreOpenFromTheStart(t *testing.T) {
 	const size, delay = 6 << 20, 50 * time.Millisecond
 	for _, bulk := range []bool{true, false} {
 		l := slowLink{rate: 10e9 / 8, delay: delay, duration: time.Second, targetBytes: size, bulk: bulk}
-		bubble.Test(t, l.run)
+		synctest.Test(t, l.run)
 		if prompt := l.filled > 0 && l.filled < 2*delay; prompt != bulk || l.ended > 0 {
 			t.Errorf("Bulk = %v: %d bytes took %v, and %d connections ended", bulk, size, l.filled, l.ended)
 		}
@@ -146,7 +146,7 @@ func TestSendWindowsGrowOnFastLink(t *testing.T) {
 	bound := 4*startShift*delay + 2*size*time.Second/rate
 	run := func(meant func(*Port)) time.Duration {
 		l := slowLink{rate: rate, delay: delay, duration: 4 * bound, targetBytes: size, hook: meant}
-		bubble.Test(t, l.run)
+		synctest.Test(t, l.run)
 		return l.filled
 	}
 	if took := run(nil); took == 0 || took > bound {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // These tests cover timing behavior, in the virtual time of testing/synctest.
@@ -27,7 +26,7 @@ func pairInBubble(t *testing.T, cfg Config) (a, b *Port, ra, rb *recorder) {
 }
 
 func TestIdleConnectionsStayOpen(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		for range 15 {
 			time.Sleep(time.Minute)
@@ -53,7 +52,7 @@ func TestIdleConnectionsStayOpen(t *testing.T) {
 // connection, so its time may be older than that of the last keep-alive. The identifiers must
 // increase nevertheless.
 func TestKeepAliveNumbersIncreaseDespiteStaleClock(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -83,7 +82,7 @@ func TestKeepAliveNumbersIncreaseDespiteStaleClock(t *testing.T) {
 }
 
 func TestLastKeepAliveTracksIncomingFrames(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		out, _ := attachSend(t, p, checksumSession)
@@ -112,7 +111,7 @@ func TestLastKeepAliveTracksIncomingFrames(t *testing.T) {
 func TestSilentConnectionClosesAfterIdleTimeout(t *testing.T) {
 	for _, d := range []Direction{Sending, Receiving} {
 		t.Run(d.String(), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := &recorder{}
 				p := newTestPort(t, Config{}, r)
 				start := time.Now()
@@ -141,7 +140,7 @@ func TestSilentConnectionClosesAfterIdleTimeout(t *testing.T) {
 // If the peer reads nothing, the connection must close in bounded time and its frames must be
 // reported as lost.
 func TestBlockedWriteTimesOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second}, r)
 		_, done := attachSend(t, p, checksumSession)
@@ -171,7 +170,7 @@ func checkTimedOut(t *testing.T, settled []fabric.Resolution, n int) {
 // If the peer reads everything but never acknowledges, the frames must be reported as lost after
 // TicketTimeout.
 func TestUnackedFramesTimeOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second}, r)
 		far, done := attachSend(t, p, checksumSession)
@@ -206,7 +205,7 @@ func echoOf(keepAlive []byte, now time.Time) []byte {
 
 func TestClockLeadExcludesTheDelayOfTheEcho(t *testing.T) {
 	for _, want := range []time.Duration{0, time.Minute, -time.Minute} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := newTestPort(t, Config{}, &recorder{})
 			far, _ := attachSend(t, p, checksumSession)
 			w := &wire{tb: t, c: far, has: fabric.HasCRC}
@@ -224,7 +223,7 @@ func TestClockLeadExcludesTheDelayOfTheEcho(t *testing.T) {
 
 // The connection must close if the sender does not read acks.
 func TestBlockedAckWriteTimesOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second}, r)
 		w := &wire{tb: t, has: fabric.HasCRC}
@@ -246,7 +245,7 @@ func TestBlockedAckWriteTimesOut(t *testing.T) {
 
 // While Deliver blocks, the port must keep sending acks so that neither connection times out.
 func TestConnectionStaysOpenWhileDeliverCallbackBlocks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		gate := make(chan struct{})
 		rb.with(func() { rb.gate = gate })
@@ -267,7 +266,7 @@ func TestConnectionStaysOpenWhileDeliverCallbackBlocks(t *testing.T) {
 }
 
 func TestConnectionStaysOpenWhileResolveCallbackBlocks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		gate := make(chan struct{})
 		ra.with(func() { ra.resolved = func([]fabric.Resolution) { <-gate } })
@@ -319,7 +318,7 @@ func (s *slowPeer) sendAck() { s.write(fabric.KindAck, 0, 0, s.ack.append(nil)) 
 // Queued frames must not expire while the receiver keeps acknowledging earlier frames. They may
 // wait for at most MaxTimeoutFactor times TicketTimeout, though.
 func TestQueuedFramesDoNotExpireWhileReceiverMakesProgress(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const frames = fabric.MaxTimeoutFactor * 5 / 3
 		p, r, far := newSlowPeer(t, time.Second)
 		for i := range uint64(frames) {
@@ -345,7 +344,7 @@ func TestQueuedFramesDoNotExpireWhileReceiverMakesProgress(t *testing.T) {
 // Frames that stay queued too long without progress must be reported as lost, and the receiver must
 // get a KindVoid placeholder in their place. The connection stays open if progress resumes in time.
 func TestExpiredFramesAreReplacedByPlaceholder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, r, far := newSlowPeer(t, time.Second)
 		mustSend(t, p, framesOf(fabric.LaneAppend, 10, 15<<10)...)
 		far.expect(fabric.KindData, 1)
@@ -394,7 +393,7 @@ func TestExpiredFramesAreReplacedByPlaceholder(t *testing.T) {
 }
 
 func TestPauseOfLocalProcessDoesNotTimeOutPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second, IdleTimeout: time.Hour}, r)
 		out, _ := attachSend(t, p, checksumSession)
@@ -420,7 +419,7 @@ func TestPauseOfLocalProcessDoesNotTimeOutPeer(t *testing.T) {
 }
 
 func TestAcksAreDelayedUnlessSenderIsNearItsLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		w := &wire{tb: t, has: fabric.HasCRC}
@@ -464,7 +463,7 @@ func publish(t *testing.T, p *Port, version uint64, prompt ...fabric.MemberID) {
 }
 
 func TestNewestPublishedStateIsDeliveredOnTime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, _, rb := pairInBubble(t, Config{})
 		arrives := func(version uint64, within time.Duration) {
 			t.Helper()
@@ -519,7 +518,7 @@ func TestNewestPublishedStateIsDeliveredOnTime(t *testing.T) {
 // At most rowWindow rows may be unacknowledged. When an ack arrives, only the newest update must be
 // sent.
 func TestNumberOfUnackedStateUpdatesIsLimited(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		far, _ := attachSend(t, p, checksumSession)
@@ -562,7 +561,7 @@ func TestNumberOfUnackedStateUpdatesIsLimited(t *testing.T) {
 
 // Link events must be merged while the handler is busy, so that their queue stays bounded.
 func TestLinkStateEventsAreMergedWhileHandlerIsBusy(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		q := p.peer(remote)

@@ -5,11 +5,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/priority"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // timePerByte makes a slowSocket send 8 Mbit/s.
@@ -90,7 +90,7 @@ func TestWithPriorityControlFrameOvertakesBacklogOnSlowLink(t *testing.T) {
 	const size = 1 << 20
 	const maxControl = 3 * priority.BacklogTime
 
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		large, control := overtake(t, 3, size)
 		if control > maxControl {
 			t.Errorf("the control frame took %v, want at most %v", control, maxControl)
@@ -101,7 +101,7 @@ func TestWithPriorityControlFrameOvertakesBacklogOnSlowLink(t *testing.T) {
 	})
 
 	// This is the negative control.
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		if _, control := overtake(t, 0, size); control <= maxControl {
 			t.Errorf("without a priority, the control frame took only %v", control)
 		}

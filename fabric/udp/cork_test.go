@@ -4,10 +4,10 @@ import (
 	"errors"
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // framesPerDatagram sends a burst and then four small frames every 50µs over a path with an RTT of
@@ -49,7 +49,7 @@ func TestSmallFramesAreCoalescedOnHighLatencyPath(t *testing.T) {
 // An update of a member's row must be sent immediately even while the link holds frames back to
 // coalesce them.
 func TestFrameCoalescingDoesNotDelayStateUpdates(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ra, rb := newRecorder(), newRecorder()
 		network := newMemoryNet()
 		a := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, network)

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // rowBlocker is a handler that blocks in Row for one member.
@@ -26,7 +26,7 @@ func (h *rowBlocker) Row(from fabric.MemberID, row fabric.Row) {
 }
 
 func TestHandlerBlockedOnStateUpdateDoesNotStallOtherPeers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := blockInRow(t, time.Millisecond)
 		h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 	})
@@ -35,7 +35,7 @@ func TestHandlerBlockedOnStateUpdateDoesNotStallOtherPeers(t *testing.T) {
 // This is the negative control of TestHandlerBlockedOnStateUpdateDoesNotStallOtherPeers. If the blocked
 // reader goroutine is never replaced, frames from other peers must not be delivered.
 func TestHandlerBlockedOnStateUpdateStallsOtherPeersIfWatchdogIsDisabled(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := blockInRow(t, time.Hour)
 		time.Sleep(time.Second) // Allow time for a wrong delivery.
 		h.mu.Lock()

@@ -8,14 +8,13 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // Handler calls for one peer must never be concurrent. In this test, a goroutine started by
 // notifyAsync has finished delivering and is transmitting when a frame arrives, so the reader
 // starts to deliver. The first goroutine must not clear peer.delivering afterwards.
 func TestHandlerCallsForOnePeerAreSerialized(t *testing.T) {
-	bubble.Test(t, raceReaderAndNotifier)
+	synctest.Test(t, raceReaderAndNotifier)
 }
 
 // raceReaderAndNotifier makes a frame arrive while a goroutine started by notifyAsync is

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
@@ -215,7 +214,7 @@ func (p *pair) capture() (stop func() [][]byte) {
 
 // An unordered frame on an idle link must be sent on the caller's goroutine, and not by the pump.
 func TestFrameWithoutOrderingGuaranteeIsSentOnCallersGoroutine(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
 		var inline atomic.Bool
 		p.net.mu.Lock()
@@ -297,7 +296,7 @@ func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 }
 
 func TestKeyUpdatesSucceedUnderPacketLoss(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, func(c *Config) { c.rekeyAfter, c.maxDatagram = 32, minDatagram })
 		p.net.mu.Lock()
 		p.net.loss, p.net.reorder = 0.02, 0.05
@@ -322,7 +321,7 @@ func TestKeyUpdatesSucceedUnderPacketLoss(t *testing.T) {
 }
 
 func TestLongIdleTimeoutDoesNotDelayRecoveryFromAnOutage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, func(c *Config) {
 			c.IdleTimeout = time.Minute
 			c.TicketTimeout = time.Minute
@@ -349,7 +348,7 @@ func TestLongIdleTimeoutDoesNotDelayRecoveryFromAnOutage(t *testing.T) {
 // While Deliver blocks for one peer, other peers must be served, and the blocked peer's frames must
 // be delivered afterwards.
 func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := newRecorder()
 		network := newMemoryNet()
 		center := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, h, network)
@@ -412,7 +411,7 @@ func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 }
 
 func TestPortSwitchesToNATAddressOfPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
 		p.exchange(t, "before")
 		// Simulate a NAT in front of member a, so that only the NAT's outside address reaches that
@@ -466,7 +465,7 @@ func TestPortSwitchesToNATAddressOfPeer(t *testing.T) {
 }
 
 func TestSetGateBlocksAndUnblocksTrafficWithPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, func(c *Config) { c.IdleTimeout = 300 * time.Millisecond })
 		p.exchange(t, "one")
 		// Drop the acknowledgements, so that the next frame stays unacknowledged.
@@ -530,7 +529,7 @@ func TestUnreachablePeerIsReportedWithAddress(t *testing.T) {
 // A new session must continue the frame numbering of the previous session, so that the receiver
 // reports the frames lost in between as a gap.
 func TestSequenceNumbersContinueAcrossSessions(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
 		delivered := uint64(0)
 		for salt := uint64(1); salt < 6; salt++ {
@@ -584,7 +583,7 @@ func TestSequenceNumbersContinueAcrossSessions(t *testing.T) {
 }
 
 func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
 		p.exchange(t, "one")
 		first := p.atA
@@ -628,7 +627,7 @@ func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 
 // The peer must learn of the disconnect without waiting for the idle timeout.
 func TestDisconnectNotifiesPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, func(c *Config) { c.IdleTimeout = time.Hour })
 		synctest.Wait()
 		p.a.Disconnect(idB)
@@ -663,7 +662,7 @@ func TestMTUDiscoveryFindsLargeLoopbackMTU(t *testing.T) {
 
 // The flow control windows must bound the memory used while a handler is blocked.
 func TestBlockedHandlerUsesBoundedMemory(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const window = 256 << 10
 		p := newPair(t, func(c *Config) {
 			c.MaxFrame = 64 << 10
@@ -751,7 +750,7 @@ func TestValidateReportsEveryInvalidConfigField(t *testing.T) {
 }
 
 func TestPublishRejectsMalformedStateAndStateOfOtherMembers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
 		if err := p.a.Publish(fabric.Row{Owner: idB, Incarnation: 1, Version: 1}, nil); !errors.Is(err, fabric.ErrBadFrame) {
 			t.Errorf("Publish of another member's row = %v, want ErrBadFrame", err)
@@ -764,7 +763,7 @@ func TestPublishRejectsMalformedStateAndStateOfOtherMembers(t *testing.T) {
 }
 
 func TestForgottenKeysAreNotUsedWithOldPacketNumbers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
 		p.exchange(t, "one")
 		pe := p.a.peers.Load().byID[idB]
@@ -785,7 +784,7 @@ func TestForgottenKeysAreNotUsedWithOldPacketNumbers(t *testing.T) {
 }
 
 func TestSessionWorksFromAHighPacketNumber(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
 		p.a.firstPacket = 1 << 50
 		p.b.firstPacket = 1<<40 - 1

@@ -3,13 +3,13 @@ package udp
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestProtocolViolationIsReportedToHandler(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
 		p.exchange(t, "before")
 		p.a.mu.Lock()

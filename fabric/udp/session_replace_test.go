@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // sequenceRecorder logs the order of frames and gaps.
@@ -114,7 +114,7 @@ func blockedPair(t *testing.T) (p *pair, n *sequenceRecorder, release func()) {
 // Sequence numbers must stay contiguous when sessions are replaced while the handler is blocked.
 func TestFrameOrderIsKeptWhenSessionIsReplacedDuringHandlerCall(t *testing.T) {
 	t.Run("the peer restarts", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p, n, release := blockedPair(t)
 			p.connect(t, 1, 1, 1)
 			p.bothUp(t)
@@ -135,7 +135,7 @@ func TestFrameOrderIsKeptWhenSessionIsReplacedDuringHandlerCall(t *testing.T) {
 		})
 	})
 	t.Run("many sessions", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p, n, release := blockedPair(t)
 			last := uint64(1)
 			for i := range uint64(maxRetiredLinks + 3) {
@@ -161,7 +161,7 @@ func TestFrameOrderIsKeptWhenSessionIsReplacedDuringHandlerCall(t *testing.T) {
 		})
 	})
 	t.Run("the newest row", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p, _, release := blockedPair(t)
 			p.connect(t, 1, 1, 1)
 			p.bothUp(t)

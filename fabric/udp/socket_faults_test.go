@@ -11,10 +11,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // faultySocket simulates a full socket buffer, a smaller interface MTU and read errors.
@@ -94,7 +94,7 @@ func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 // When the socket buffer is full, the pump must wait for space, and no frame may be lost or
 // duplicated.
 func TestFullSocketBufferLosesNoFrames(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, m := faultyPair(t, func(c *Config) { c.maxDatagram = minDatagram })
 		const n = 300
 		for i := range n {
@@ -124,7 +124,7 @@ func TestFullSocketBufferLosesNoFrames(t *testing.T) {
 
 // The link must shrink its datagrams when the kernel rejects the current size.
 func TestDatagramSizeFollowsInterfaceMTU(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, m := faultyPair(t, nil)
 		pe := p.a.peers.Load().byID[idB]
 		size := func() int {
@@ -147,7 +147,7 @@ func TestDatagramSizeFollowsInterfaceMTU(t *testing.T) {
 }
 
 func TestReaderSurvivesReadErrors(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, m := faultyPair(t, nil)
 		m.broken.Store(5)
 		p.exchange(t, "through")

@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestTerminalAndReportAgreeOnTimesOfFault(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var file bytes.Buffer
 		var log strings.Builder
 		r := recorder{history: history.NewWriter(&file), log: &log}

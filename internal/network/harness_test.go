@@ -6,13 +6,13 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
 )
@@ -108,7 +108,7 @@ type testCluster struct {
 
 // runCluster calls f once the members of a new cluster are connected.
 func runCluster(t *testing.T, f func(*testing.T, *testCluster)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// The clock stops when the test ends, so let the goroutines that wait for a timeout exit first.
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 

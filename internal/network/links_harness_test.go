@@ -6,11 +6,11 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
 )
@@ -27,7 +27,7 @@ func (linksHandler) Link(fabric.MemberID, fabric.LinkState)  {}
 // linksVirtual runs f in virtual time, with the configurations of members 1 to n on a network in
 // memory. They share one map of peers.
 func linksVirtual(t *testing.T, scheme string, n int, f func(*testing.T, []Config)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// The clock stops when the test ends, so let the goroutines that wait for a timeout exit first.
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 

@@ -19,7 +19,6 @@ import (
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/base/sectionid"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 )
@@ -302,7 +301,7 @@ func TestMemberWithoutIncarnationIsRecognizedAfterRestart(t *testing.T) {
 }
 
 func TestCertificateOfAnotherAuthorityCausesFewWarnings(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 
 		var sockets memnet.Network

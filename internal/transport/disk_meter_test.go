@@ -2,13 +2,12 @@ package transport
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestOnlyASeriesOfSlowSyncsRaisesTheSyncTime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var m diskMeter
 		write := func(count int, took, want time.Duration) {
 			t.Helper()

@@ -2,13 +2,12 @@ package transport
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestFlappingMemberDoesNotSilenceReportsAboutOthers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l reportLimit
 		allowed := 0
 		for range 1000 {

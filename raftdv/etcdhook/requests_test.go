@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -20,7 +21,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/redirect"
@@ -82,7 +82,7 @@ func (r serverRaft) Process(ctx context.Context, m *raftpb.Message) error {
 
 // withRunningServer runs a test in virtual time.
 func withRunningServer(t *testing.T, test func(*testing.T, *runningServer, *Member)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := new(runningServer)
 		s.cfg = config.ServerConfig{Logger: zap.NewNop(), DataDir: t.TempDir(), TickMs: 100, ElectionTicks: 10}
 		s.members = []*membership.Member{{ID: 1, Attributes: membership.Attributes{ClientURLs: []string{"http://a"}}}}
@@ -341,7 +341,7 @@ func TestReadOfFutureRevisionWaitsOnlyWhileTheLogCanSupplyIt(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := &test.server
 				s.started = time.Now()
 

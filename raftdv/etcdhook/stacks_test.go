@@ -5,8 +5,6 @@ import (
 	"runtime/metrics"
 	"testing"
 	"testing/synctest"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // The ballast relies on a heuristic of Go's runtime. If a release of Go fails this test, remove the ballast.
@@ -24,7 +22,7 @@ func TestStackBallastMakesGoroutinesStartWithTheStackThatACallNeeds(t *testing.T
 		return samples[0].Value.Uint64()
 	}
 
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for range goroutinesOfMember {
 			go func() { <-t.Context().Done() }()
 		}

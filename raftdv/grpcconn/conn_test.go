@@ -7,6 +7,7 @@ import (
 	"net"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/nettest"
@@ -18,7 +19,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/fabric/memnet"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -104,7 +104,7 @@ func TestBothEndsBehaveAsNetConn(t *testing.T) {
 }
 
 func TestStoppedServerBreaksConnectionsAndDials(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := startServer(t, new(memnet.Network))
 		dialed, accepted := s.connect(t)
 		s.Stop()
@@ -128,7 +128,7 @@ func TestStoppedServerBreaksConnectionsAndDials(t *testing.T) {
 }
 
 func TestClosedListenerRefusesDialsAndKeepsConnections(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := startServer(t, new(memnet.Network))
 		dialed, accepted := s.connect(t)
 		s.listener.Close()
@@ -176,7 +176,7 @@ func TestDialErrorIsRefusalOnlyIfNoMemberListens(t *testing.T) {
 }
 
 func TestDialEndsWithItsContext(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := startServer(t, new(memnet.Network)).dial(ctx); !errors.Is(err, context.DeadlineExceeded) {
@@ -187,7 +187,7 @@ func TestDialEndsWithItsContext(t *testing.T) {
 
 // Close must release the stream even if the other end has stopped reading, or GracefulStop would hang.
 func TestCloseEndsStreamWithUnreadData(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := startServer(t, new(memnet.Network))
 		dialed, accepted := s.connect(t)
 		defer accepted.Close()

@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/fabric/memnet"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // An agingServer closes its sockets after about a second, and counts its calls.
@@ -44,7 +43,7 @@ func startAgingServer(t *testing.T) *agingServer {
 }
 
 func TestDataCrossesMaxConnectionAgeInOrderAndWithoutDelay(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const writes, size, pause = 500, 1000, 10 * time.Millisecond
 		want := make([]byte, writes*size)
 		rand.NewChaCha8([32]byte{}).Read(want)
@@ -101,7 +100,7 @@ func (c lateClientConn) WaitForStateChange(ctx context.Context, from connectivit
 }
 
 func TestConnectionStaysOnCallThatStartedBeforeStateWasReady(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := startAgingServer(t)
 		go s.listener.Accept()
 
@@ -123,7 +122,7 @@ func TestConnectionStaysOnCallThatStartedBeforeStateWasReady(t *testing.T) {
 
 func TestIdleConnectionMovesAndCanBeClosedFromEitherEnd(t *testing.T) {
 	for _, byDialer := range []bool{true, false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := startAgingServer(t)
 			closing, other := s.connect(t)
 			if !byDialer {
@@ -149,7 +148,7 @@ func TestIdleConnectionMovesAndCanBeClosedFromEitherEnd(t *testing.T) {
 }
 
 func TestCallWithUnknownTokenIsRefused(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := startServer(t, new(memnet.Network))
 		dialed, accepted := s.connect(t)
 		defer dialed.Close()
@@ -165,7 +164,7 @@ func TestCallWithUnknownTokenIsRefused(t *testing.T) {
 // The server may have sent data on a call whose confirmation the dialer has missed. If the dialer could
 // continue on another call, it would skip that data.
 func TestConnectionCannotMovePastCallThatDialerHasMissed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := startServer(t, new(memnet.Network))
 		go s.listener.Accept()
 

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,7 +17,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
 )
@@ -118,7 +118,7 @@ func deliver(t *testing.T, from, to *member, route string) {
 }
 
 func TestMembersShareTheServerAndDetectItsStop(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		members := startMembers(t, func(_, _ fabric.MemberID) bool { return false })
 		for _, from := range members {
 			for _, to := range members {
@@ -146,7 +146,7 @@ func TestMembersShareTheServerAndDetectItsStop(t *testing.T) {
 }
 
 func TestMembersWithoutDirectLinkUseRelay(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		members := startMembers(t, func(from, to fabric.MemberID) bool { return from != 3 && to != 3 })
 		deliver(t, members[0], members[1], mesh.FabricRelay)
 		deliver(t, members[1], members[0], mesh.FabricRelay)

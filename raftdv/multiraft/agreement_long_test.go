@@ -5,13 +5,13 @@ package multiraft
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestLargestProposalThroughFollowerIsCommittedWithoutElection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// The entry occupies each link for much longer than a host may be silent.
 		c := newCluster(t, 3, func(cfg *Config) {
 			limitRate(cfg, func(_, _ fabric.MemberID) int64 { return 10_000_000 })

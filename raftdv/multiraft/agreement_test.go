@@ -7,13 +7,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/raftlog"
 	"github.com/raftdv/dv/raftdv"
@@ -46,7 +46,7 @@ func TestHostFailsUnlessAdvanceFollowsReceivedBatch(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				cfg := single(t)
 				cfg.Network.Logger = slog.New(slog.DiscardHandler)
 				h, err := Start(cfg)
@@ -70,7 +70,7 @@ func TestHostFailsUnlessAdvanceFollowsReceivedBatch(t *testing.T) {
 }
 
 func TestHostFailsWithItsListenerAndReleasesItsDirectory(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cfg := single(t)
 		cfg.Network.Logger = slog.New(slog.DiscardHandler)
 		h, err := Start(cfg)
@@ -104,7 +104,7 @@ func (m *member) readd(id GroupID, cfg raft.Config) {
 }
 
 func TestOnlyLeaderAcceptsProposalsWithoutForwarding(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		addEverywhere(c, 1)
 		for _, m := range c {
@@ -155,7 +155,7 @@ func (l *lockedText) Write(b []byte) (int, error) {
 }
 
 func TestRaftLogLinesNameTheirGroupAndAreLimited(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var out lockedText
 		m := newCluster(t, 1, nil)[1]
 		logger := &raft.DefaultLogger{Logger: log.New(&out, "", 0)}

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -63,7 +63,7 @@ func restartInTurn(c map[uint64]*member) {
 }
 
 func TestLeadersAreBalancedAfterRollingRestart(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 300
 		c := newCluster(t, 3, balanceLeaders)
 		addEverywhere(c, n)
@@ -84,7 +84,7 @@ func TestLeadersAreBalancedAfterRollingRestart(t *testing.T) {
 }
 
 func TestLeadersStayByDefault(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.BalanceLeaders = cfg.ID != 3 })
 		addEverywhere(c, 30)
 		awaitSleep(t, c)
@@ -98,7 +98,7 @@ func TestLeadersStayByDefault(t *testing.T) {
 }
 
 func TestBalancingKeepsLeadersThatProgramHasPlaced(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 30
 		c := newCluster(t, 3, balanceLeaders)
 		addEverywhere(c, n)
@@ -117,7 +117,7 @@ func TestBalancingKeepsLeadersThatProgramHasPlaced(t *testing.T) {
 func TestLeadersLeaveOneSlowDiskAndReturn(t *testing.T) {
 	// The writes go through the slow host in one case, and through a fast one in the other.
 	for _, at := range []uint64{1, 3} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := writer{n: 12}
 			c := newCluster(t, 3, balanceLeaders)
 			addEverywhere(c, w.n)
@@ -143,7 +143,7 @@ func TestLeadersLeaveOneSlowDiskAndReturn(t *testing.T) {
 }
 
 func TestLeadersStayWhenAllDisksAreSlow(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := writer{n: 12}
 		c := newCluster(t, 3, balanceLeaders)
 		addEverywhere(c, w.n)

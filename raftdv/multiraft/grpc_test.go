@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/raftdv/grpcconn"
 )
 
@@ -36,7 +36,7 @@ func overGRPC(t *testing.T, cfg *Config, opts ...grpc.ServerOption) {
 }
 
 func TestMaxConnectionAgeOfGRPCCausesNoElection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		age := keepalive.ServerParameters{MaxConnectionAge: time.Second, MaxConnectionAgeGrace: time.Second}
 		c := newCluster(t, 3, func(cfg *Config) { overGRPC(t, cfg, grpc.KeepaliveParams(age)) })
 		addEverywhere(c, 1)

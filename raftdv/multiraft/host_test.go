@@ -21,12 +21,11 @@ import (
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
 	core "github.com/raftdv/dv/internal/core/multiraft"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 func TestGroupsFailOverAndRestartedHostCatchesUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 60
 		c := newCluster(t, 3, nil)
 		addEverywhere(c, n)
@@ -49,7 +48,7 @@ func TestGroupsFailOverAndRestartedHostCatchesUp(t *testing.T) {
 }
 
 func TestExitOfLeaderIsDetectedWithoutTimeout(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		checkFailoverAfterExit(t, newCluster(t, 3, slowHeartbeats), mesh.FabricStream)
 	})
 }
@@ -88,7 +87,7 @@ func (m *member) route(to uint64) string {
 }
 
 func TestGroupCommitsThroughRelayWhenItsOnlyLinkIsCut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var network memnet.Network
 		c := newClusterOn(t, 3, network.Attach, nil)
 		c[1].add(0, 1, 2)
@@ -107,7 +106,7 @@ func TestGroupCommitsThroughRelayWhenItsOnlyLinkIsCut(t *testing.T) {
 
 // Each host is isolated in turn. The first one leads at that time.
 func TestMajorityCommitsWhileHostIsIsolatedAndHostCatchesUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var network memnet.Network
 		c := newClusterOn(t, 3, network.Attach, nil)
 		addEverywhere(c, 1)
@@ -137,7 +136,7 @@ func TestMajorityCommitsWhileHostIsIsolatedAndHostCatchesUp(t *testing.T) {
 }
 
 func TestNewHostReceivesSnapshotsOfSeveralGroups(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 6
 		c := newCluster(t, 2, func(cfg *Config) {
 			cfg.MaxSnapshots = n // more than a host receives at a time
@@ -177,7 +176,7 @@ func TestNewHostReceivesSnapshotsOfSeveralGroups(t *testing.T) {
 }
 
 func TestHeartbeatsAndCallsContinueWhileProgramSyncs(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = poll.Timeout })
 		addEverywhere(c, 1)
 		c[1].lead(0)
@@ -200,7 +199,7 @@ func TestHeartbeatsAndCallsContinueWhileProgramSyncs(t *testing.T) {
 }
 
 func TestProposalsOfOneBatchTravelInOneMessage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 200
 		c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = poll.Timeout })
 		addEverywhere(c, 1)
@@ -223,7 +222,7 @@ func TestProposalsOfOneBatchTravelInOneMessage(t *testing.T) {
 }
 
 func TestReadIndexAtFollowerCoversCommittedEntry(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		addEverywhere(c, 1)
 		c[1].lead(0)
@@ -241,7 +240,7 @@ func TestReadIndexAtFollowerCoversCommittedEntry(t *testing.T) {
 }
 
 func TestProposalIsRetriedOnlyUntilItsDeadline(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
 		c[1].add(0, 1, 2)
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
@@ -258,7 +257,7 @@ func TestProposalIsRetriedOnlyUntilItsDeadline(t *testing.T) {
 }
 
 func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		used := t.TempDir()
 		newCluster(t, 1, func(c *Config) { c.Dir = used })
 		for want, change := range map[string]func(*Config){
@@ -282,7 +281,7 @@ func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
 }
 
 func TestMisuseIsRefused(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1, nil)[1]
 		m.add(0, 1)
 		storage := raft.NewMemoryStorage()
@@ -324,7 +323,7 @@ func TestMisuseIsRefused(t *testing.T) {
 }
 
 func TestMetricsArePerHostAndEndWithStop(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		registry := prometheus.NewPedanticRegistry()
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Registerer = registry })
 		addEverywhere(c, 5)
@@ -356,7 +355,7 @@ func TestMetricsArePerHostAndEndWithStop(t *testing.T) {
 }
 
 func TestFullInboxBlocksDeliveryUntilLoopTakesIt(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var in inbox
 		in.init()
 		in.addFrame(2, make([]byte, maxInboxBytes))
@@ -395,7 +394,7 @@ func TestInboxKeepsCopiesOfFramesOfAnySizeInOrder(t *testing.T) {
 }
 
 func TestProposeReportsBusyGroupAtItsLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1, nil)[1]
 		m.add(1, 1, 2) // The group cannot elect a leader.
 		for i := range core.MaxRequests {

@@ -2,11 +2,11 @@ package multiraft
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -23,7 +23,7 @@ func startGroup(t *testing.T) map[uint64]*member {
 }
 
 func TestEntryIsAcknowledgedOnlyAfterAdvance(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startGroup(t)
 		before, err := c[1].Status(0)
 		must(t, err)
@@ -43,7 +43,7 @@ func TestEntryIsAcknowledgedOnlyAfterAdvance(t *testing.T) {
 
 // The read stays pending until the program's disk is free.
 func TestReadIndexDoesNotKeepTheCallersBuffer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startGroup(t)
 		release := c[2].holdDisk()
 		buffer := []byte("read")

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -40,7 +40,7 @@ func (m *member) awaitLoss() {
 }
 
 func TestHostRemembersLostEntriesAfterTheLeaderIsGone(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		m := loseEntries(t, c)
 		if _, err := os.Stat(filepath.Join(m.cfg.Dir, lossesFile)); err != nil {
@@ -62,7 +62,7 @@ func TestHostRemembersLostEntriesAfterTheLeaderIsGone(t *testing.T) {
 }
 
 func TestEmptyReplicaReplacesOneThatHasLostEntries(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		m := loseEntries(t, c)
 		must(t, m.RemoveGroup(lostGroup))

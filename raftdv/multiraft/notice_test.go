@@ -13,7 +13,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -62,7 +61,7 @@ func wantSilence(t *testing.T, members ...*member) {
 }
 
 func TestProgramLearnsOfLostLeader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var network memnet.Network
 		c := newClusterOn(t, 3, network.Attach, nil)
 		addEverywhere(c, 1)
@@ -83,7 +82,7 @@ func TestProgramLearnsOfLostLeader(t *testing.T) {
 }
 
 func TestProgramLearnsThatLeaderHasRegainedItsMajority(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		for _, m := range c {
 			m.add(0, 1, 2, 3, 4, 5)
@@ -105,7 +104,7 @@ func TestProgramLearnsThatLeaderHasRegainedItsMajority(t *testing.T) {
 }
 
 func TestProgramLearnsOfReplicasRemovedWhileDown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 50
 		c := newCluster(t, 4, nil)
 		for id := range GroupID(n + 1) {
@@ -138,7 +137,7 @@ func TestProgramLearnsOfReplicasRemovedWhileDown(t *testing.T) {
 func TestProgramLearnsOfRemovalOfRunningReplica(t *testing.T) {
 	for name, removed := range map[string]uint64{"leader": 1, "follower": 3} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
 				addEverywhere(c, 1)
 				c[1].lead(0)
@@ -157,7 +156,7 @@ func TestProgramLearnsOfRemovalOfRunningReplica(t *testing.T) {
 }
 
 func TestUnknownGroupIsReportedOnlyOnRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.ReportUnknownGroups = cfg.ID == 2 })
 		c[1].add(0, 1)
 		c[1].proposeAll(1, "a")
@@ -184,7 +183,7 @@ func TestUnknownGroupIsReportedOnlyOnRequest(t *testing.T) {
 // The program takes a snapshot at every configuration change. That is too early for a replica that returns,
 // which accepts only one of a later term.
 func TestReplicaReturnsWithRequestedSnapshot(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		for id := range uint64(3) {
 			c[id+1].add(0, 1, 2, 3)
@@ -223,7 +222,7 @@ func TestReplicaReturnsWithRequestedSnapshot(t *testing.T) {
 }
 
 func TestIdleGroupsWithoutMajoritySendNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 100
 		c := newCluster(t, 5, nil)
 		for id := range GroupID(n) {

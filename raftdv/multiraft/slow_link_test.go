@@ -7,10 +7,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/throttle"
 )
 
@@ -66,7 +66,7 @@ func (m *member) write(value string, size int, timeout time.Duration) bool {
 
 // The clients keep more data outstanding than the link carries between two ticks of the proposer's timer.
 func TestWritesThroughFollowerFillLimitedLinkWithoutDuplicates(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const clients, size, linkRate = 64, 16 << 10, 2_500_000
 		c := newCluster(t, 3, func(cfg *Config) {
 			limitRate(cfg, func(_, _ fabric.MemberID) int64 { return linkRate })

@@ -3,18 +3,18 @@ package multiraft
 import (
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
 // A host receives only a few snapshots at a time. Those of a stopped host must not keep out the ones
 // of its successor until they stall.
 func TestExitOfSenderEndsItsSnapshotsAtTheReceiver(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c[3].add(0)
 		time.Sleep(time.Second)

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -11,12 +12,11 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	core "github.com/raftdv/dv/internal/core/multiraft"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 func TestProgramLearnsThatReplicaWithOldLogHasStopped(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const damaged = 1
 		c := newCluster(t, 3, nil)
 		addEverywhere(c, 2)
@@ -67,7 +67,7 @@ func FuzzSnapshotMessage(f *testing.F) {
 			return
 		}
 
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			m := newCluster(t, 1, nil)[1]
 			m.add(1, 1, 2)
 			_ = m.do(func(c *core.Core, now time.Duration) error {

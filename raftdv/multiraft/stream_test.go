@@ -15,7 +15,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/teststream"
 	"github.com/raftdv/dv/raftdv"
@@ -85,7 +84,7 @@ func (m *member) awaitValue(id GroupID, value string) {
 }
 
 func TestSlowReceiverDoesNotDelaySnapshotToAnotherHost(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const slow, healthy, backlog = 2, 3, 10
 		c := newCluster(t, 3, func(cfg *Config) {
 			limitRate(cfg, func(self, peer fabric.MemberID) int64 {
@@ -128,7 +127,7 @@ func (s slowSnapshots) Snapshot() (*raftpb.Snapshot, error) {
 }
 
 func TestSlowSnapshotOfPlainStorageDelaysNoOtherGroup(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		addEverywhere(c, 1)
 		c[1].lead(0)
@@ -152,7 +151,7 @@ func TestSlowSnapshotOfPlainStorageDelaysNoOtherGroup(t *testing.T) {
 }
 
 func TestStreamedSnapshotIsInstalledAtTheConfiguredRate(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, func(cfg *Config) { cfg.SnapshotRate = 1 << 20 })
 		awaitSleep(t, c)
 		value := strings.Repeat("x", 1000<<10)
@@ -186,7 +185,7 @@ func TestStreamedSnapshotIsInstalledAtTheConfiguredRate(t *testing.T) {
 }
 
 func TestSnapshotThatRaftIgnoresIsDiscarded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
 		receiver := &streamingStorage{maySave: make(chan struct{})}
 		c[1].add(0, 1)
@@ -215,7 +214,7 @@ func TestSnapshotThatRaftIgnoresIsDiscarded(t *testing.T) {
 }
 
 func TestRemoveGroupEndsTheUseOfItsStorage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
 		sender := &streamingStorage{mayOpen: make(chan struct{})}
 		c[1].addStreaming(0, sender, 1)

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestValidateReportsEveryInvalidField(t *testing.T) {
@@ -78,7 +78,7 @@ func TestConnectRejectsInvalidSessions(t *testing.T) {
 // Sequence numbers continue in the next session between the same incarnations, and frames lost in
 // between are reported as a gap.
 func TestReconnectReportsLostFramesAsGap(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, atA, atB := testPair(t, nil)
 		block, entered := make(chan struct{}), make(chan struct{}, 8)
 		atB.hook(func(fabric.MemberID) { entered <- struct{}{}; <-block })
@@ -113,7 +113,7 @@ func TestReconnectReportsLostFramesAsGap(t *testing.T) {
 }
 
 func TestBlockingPeerWithSetGateTakesLinkDown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, atA, atB := testPair(t, nil)
 		b.SetGate(dialer, false)
 		b.SetGate(dialer, false)
@@ -149,7 +149,7 @@ func TestBlockedHandlerDoesNotDelayOtherPeers(t *testing.T) {
 }
 
 func testStuckHandler(t *testing.T, watching bool) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const third = fabric.MemberID(0x30)
 		h, cfg := newHost(), Config{Options: Options{Incarnation: 1}, StuckAfter: 50 * time.Millisecond}
 		handlers, ports := map[fabric.MemberID]*recorder{}, map[fabric.MemberID]*Port{}
@@ -197,7 +197,7 @@ func testStuckHandler(t *testing.T, watching bool) {
 
 // Connections that never send a hello must not block the handshake of a real peer.
 func TestIdleConnectionsDoNotBlockHandshake(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, atA, _ := testPair(t, nil)
 		for range maxHandshakes - 2 {
 			conn, err := a.medium.Dial(self.String())
@@ -217,7 +217,7 @@ func TestIdleConnectionsDoNotBlockHandshake(t *testing.T) {
 }
 
 func TestConnectReplacesSession(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, atA, atB := testPair(t, nil)
 		key := []byte("another key for the two")
 		for p, id := range map[*Port]fabric.MemberID{a: self, b: dialer} {
@@ -300,7 +300,7 @@ func TestBusyPollingBacksOffWhenItFindsNoWork(t *testing.T) {
 // While the reader is blocked, Send itself checks which slots the peer has freed. It keeps
 // accepting frames until maxUnreported acknowledgments are waiting to be reported.
 func TestSendReusesFreedSlotsWhileHandlerIsBlocked(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, atA, atB := testPair(t, func(c *Config) {
 			c.StuckAfter, c.MaxFrame, c.Slots = time.Hour, 1024, [fabric.Lanes]int{8, 8, 8}
 		})

@@ -5,9 +5,9 @@ import (
 	"math"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // faultyPeer completes a normal handshake and then lets the test write arbitrary data to the port's
@@ -158,7 +158,7 @@ func (l *faultyPeer) fragments(total uint64, parts ...[]byte) {
 func TestProtocolViolationClosesLink(t *testing.T) {
 	for _, tc := range violations {
 		t.Run(tc.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := newRecorder()
 				h := newHost()
 				p := openPort(t, h, Config{Options: Options{Self: self, Incarnation: 1, MaxFrame: 64 << 10}}, r)
@@ -200,7 +200,7 @@ func TestProtocolViolationClosesLink(t *testing.T) {
 
 // Send enforces the receiver's MaxFrame when it is lower than the sender's.
 func TestSendRespectsPeerMaxFrame(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := newHost()
 		ra, rb := newRecorder(), newRecorder()
 		a := openPort(t, h, Config{Options: Options{Self: dialer, Incarnation: 1}}, ra)

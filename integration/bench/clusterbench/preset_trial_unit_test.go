@@ -5,13 +5,13 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestTrialConfigReportsAllErrors(t *testing.T) {
@@ -58,7 +58,7 @@ func TestTrialMeasuresOutageHoweverManyWritesHang(t *testing.T) {
 		{rate: 4 * maxTrialWrites, outage: 0},
 		{rate: 4 * maxTrialWrites, outage: 800 * time.Millisecond},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			recovery := time.Now().Add(tc.outage)
 			hang := func(ctx context.Context) (uint64, error) {
 				<-ctx.Done()
@@ -96,7 +96,7 @@ func TestTrialCountsFailedWritesUnlessTheirMemberIsStopped(t *testing.T) {
 		timeline.Kill:  {Median: took, P99: took},
 		timeline.Pause: {Median: took, P99: timeline.FailedLatency},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			refuse := func(context.Context) (uint64, error) { return 0, errors.New("refused") }
 			serve := func(context.Context) (uint64, error) {
 				time.Sleep(took)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,7 +19,6 @@ import (
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestReportedFailoverTimeIsCappedAtTimeLimit(t *testing.T) {
@@ -89,7 +89,7 @@ func (acceptingKV) Put(context.Context, string, string, ...clientv3.OpOption) (*
 
 // The warm-up must wait for a slow first write, but must give up if no write succeeds.
 func TestWarmUpWaitsForFirstAcknowledgedWrite(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &system{ledger: ledger.New(load.Prefix)}
 		var writer sync.WaitGroup
 		writer.Go(func() {

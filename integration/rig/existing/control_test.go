@@ -10,13 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/timeline"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // recordingCommands appends a line to the file "calls" for each script. A script fails while a file has its name.
@@ -196,7 +196,7 @@ func TestInvalidCommandsAreRefused(t *testing.T) {
 }
 
 func TestWitnessReportsOnlyMemberThatServes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for answer, want := range map[error]error{nil: ErrNoEffect, io.EOF: nil} {
 			w := newWitness(&Member{Client: &clientv3.Client{KV: fixedKV{err: answer}}}, timeline.Kill)
 			if got := w.finish(); !errors.Is(got, want) {
@@ -217,7 +217,7 @@ func (leaderlessKV) Get(_ context.Context, key string, options ...clientv3.OpOpt
 }
 
 func TestWitnessReportsSurvivorWithoutQuorum(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for fault, want := range map[timeline.Fault]error{timeline.Kill: ErrNoEffect, timeline.Cut: nil} {
 			w := newWitness(&Member{Client: &clientv3.Client{KV: leaderlessKV{}}}, fault)
 			if got := w.finish(); !errors.Is(got, want) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -11,7 +12,6 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/task"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A faultyKV is a fake etcd client whose requests succeed immediately until the flag faulty is set.
@@ -57,7 +57,7 @@ func TestRequestsStillInFlightWhenClientsStopAreCounted(t *testing.T) {
 		"both requests hang": {put: after(time.Hour, nil), get: after(time.Hour, nil), failed: 2, slowest: DefaultDeadline},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				kv := &faultyKV{put: tc.put, get: tc.get}
 				clients := StartSequential(t.Context(), []clientv3.KV{kv, &faultyKV{}}, DefaultDeadline, ledger.New(Prefix))
 				kv.faulty.Store(true)

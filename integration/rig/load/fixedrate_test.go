@@ -5,16 +5,16 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestFixedRateCountsLatencyFromDueTime(t *testing.T) {
 	// An operation is due every 10 ms. The first takes 35 ms, and the others take 1 ms.
 	for slots, want := range map[int]measure.Values{1: {35, 26, 17, 8, 1}, 2: {35, 1, 1, 1, 1}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			busy := make([]bool, slots)
 			got, err := FixedRate{Rate: 100, Slots: slots}.Run(t.Context(), 50*time.Millisecond,
 				func(_ context.Context, number, slot int) error {
@@ -36,7 +36,7 @@ func TestFixedRateCountsLatencyFromDueTime(t *testing.T) {
 }
 
 func TestFixedRateStopsAtFirstError(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		refused, calls := errors.New("refused"), 0
 		_, err := FixedRate{Rate: 100, Slots: 1}.Run(t.Context(), time.Second, func(context.Context, int, int) error {
 			calls++

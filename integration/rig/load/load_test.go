@@ -5,13 +5,13 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/task"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const ms = time.Millisecond
@@ -39,7 +39,7 @@ func TestLoopsPaceAndCountTheirRequests(t *testing.T) {
 		"full":    {loop: Open{Clients: clients, Timeout: time.Second, MaxInFlight: 1, Next: every4ms}, sent: 8},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var observed atomic.Int64
 				l := tc.loop.Start(t.Context(), func(Result) { observed.Add(1) })
 				time.Sleep(95 * ms)

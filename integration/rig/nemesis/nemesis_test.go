@@ -16,7 +16,6 @@ import (
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/timeline"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const ms = time.Millisecond
@@ -79,7 +78,7 @@ func TestEveryFaultIsInjectedOrRefusedByName(t *testing.T) {
 }
 
 func TestInjectWaitsForEveryStepAndLastsUntilHealed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, hosts := idleScene()
 		begin := time.Now()
 		in := mustInject(t.Context(), t, s,
@@ -103,7 +102,7 @@ func TestInjectWaitsForEveryStepAndLastsUntilHealed(t *testing.T) {
 }
 
 func TestOverlappingInjectionsHealOnlyTheirOwnCutsAndOnlyOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, hosts := idleScene()
 		interruptible, interrupt := context.WithCancel(t.Context())
 		link := mustInject(t.Context(), t, s, timeline.Step{Fault: timeline.Cut, Target: "m1->m2"})
@@ -143,7 +142,7 @@ func TestFaultThatCannotTakeEffectFailsAndIsHealed(t *testing.T) {
 		{Fault: timeline.SlowDisk, Target: timeline.Leader, Delay: ms}: "no fsync call",
 		{Fault: timeline.StallApply, Target: timeline.Leader}:          "no fsync call",
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s, hosts := idleScene()
 			steps := timeline.Timeline{{Fault: timeline.Partition, Target: timeline.Follower}, step}
 			in, err := s.Inject(t.Context(), steps, Order(0, 3), 1)
@@ -160,7 +159,7 @@ func TestFaultThatCannotTakeEffectFailsAndIsHealed(t *testing.T) {
 }
 
 func TestMemberChangesTakeEffectOnlyIfOneSucceedsAndNoneIsRefused(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		done := requestChange(t.Context(), "done", func(context.Context) error { return nil })
 		refused := requestChange(t.Context(), "refused", func(context.Context) error { return rpctypes.ErrUnhealthy })
 		held := requestChange(t.Context(), "held", func(ctx context.Context) error {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,7 +15,6 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/timeline"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // respond passes a response of process 1 to the watcher.
@@ -58,7 +58,7 @@ func (p *idlePlay) check(t *testing.T, want ...string) {
 }
 
 func TestFaultThatAwaitsItsEffectDelaysNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newIdlePlay(
 			timeline.Step{Fault: timeline.StallDisk, Target: "m1", For: 80 * ms, Every: 80 * ms, Count: 2},
 			timeline.Step{Fault: timeline.Cut, Target: "leader->m2", At: 10 * ms, For: 20 * ms},
@@ -86,7 +86,7 @@ func TestPlayHealsAllFaultsIfItIsInterrupted(t *testing.T) {
 		cluster.ErrNotRunning:    10 * ms,
 		context.DeadlineExceeded: 30 * ms,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := newIdlePlay(
 				timeline.Step{Fault: timeline.Partition, Target: timeline.Leader},
 				timeline.Step{Fault: timeline.Pause, Target: "m2", At: pauseAt},
@@ -105,7 +105,7 @@ func TestPlayHealsAllFaultsIfItIsInterrupted(t *testing.T) {
 }
 
 func TestNomineeIsStruckWhenItLogsThePhase(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newIdlePlay(timeline.Step{Fault: timeline.StallDisk, Target: timeline.Nominee, Count: 2})
 		const old = "a became candidate at term 2\n"
 		log := func(m *cluster.Member, text string) {

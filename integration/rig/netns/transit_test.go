@@ -7,14 +7,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // Packets must arrive on time, even if a later one was queued first. Packets with equal arrival
 // times must keep their order.
 func TestDelayQueueDeliversPacketsInOrderOfArrivalTime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		begin, done := time.Now(), make(chan struct{})
 		type came struct {
 			to    int

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestRetryReturnsTheLastErrorWhenContextEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
 		defer cancel()
 
@@ -27,7 +26,7 @@ func TestRetryReturnsTheLastErrorWhenContextEnds(t *testing.T) {
 }
 
 func TestEachRunsConcurrentlyAndKeepsEveryError(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
 		err := Each([]error{context.Canceled, nil, errors.ErrUnsupported}, func(err error) error {
 			Sleep(t.Context(), time.Second)

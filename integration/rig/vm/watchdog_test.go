@@ -6,9 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestOnlyMachineThatHangsWhileBootingIsStartedAgain(t *testing.T) {
@@ -23,7 +22,7 @@ func TestOnlyMachineThatHangsWhileBootingIsStartedAgain(t *testing.T) {
 		{name: "every boot hangs", hangs: maxBoots, wantBoots: maxBoots, want: errBootHangs},
 	} {
 		console := filepath.Join(t.TempDir(), "console")
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			boots := 0
 			err := superviseBoot(t.Context(), console, func(ctx context.Context) error {
 				boots++

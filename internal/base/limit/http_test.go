@@ -9,8 +9,6 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func post(h http.Handler, host, size int) int {
@@ -22,7 +20,7 @@ func post(h http.Handler, host, size int) int {
 }
 
 func TestHandlerLimitsTheNumberAndDurationOfRequests(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		hang := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
 		h := Handler(http.HandlerFunc(hang), RequestTimeout)
 

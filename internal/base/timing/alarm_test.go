@@ -2,9 +2,8 @@ package timing
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // The alarm must fire at the current deadline and not at a superseded one, unless the deadline was
@@ -30,7 +29,7 @@ func TestAlarmFollowsMovingDeadline(t *testing.T) {
 		{"deadline in the past", []move{{0, 20 * ms}, {10 * ms, 5 * ms}}, []time.Duration{10 * ms}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				begin := time.Now()
 				now := func() time.Duration { return time.Since(begin) }
 				a := NewAlarm(begin)

@@ -2,15 +2,14 @@ package timing
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const testInterval = 250 * time.Millisecond
 
 func TestTickerFollowsHeartbeatsAndContinuesWithoutThem(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		ticker := NewTicker(testInterval)
 		defer ticker.Stop()
@@ -34,7 +33,7 @@ func TestTickerFollowsHeartbeatsAndContinuesWithoutThem(t *testing.T) {
 }
 
 func TestStoppedTickerCannotBeRestarted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ticker := NewTicker(testInterval)
 		ticks := ticker.Subscribe()
 		ticker.Stop()

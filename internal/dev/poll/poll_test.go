@@ -5,9 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A recorder is a test whose failure is recorded instead of reported.
@@ -19,7 +18,7 @@ type recorder struct {
 func (r *recorder) Fatalf(format string, args ...any) { r.failure = fmt.Sprintf(format, args...) }
 
 func TestUntilReturnsSoonAfterConditionHolds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, wait := range []time.Duration{0, 50 * time.Millisecond, time.Minute} {
 			start := time.Now()
 			Until(t, "the time has passed", func() bool { return time.Since(start) >= wait })
@@ -33,7 +32,7 @@ func TestUntilReturnsSoonAfterConditionHolds(t *testing.T) {
 }
 
 func TestTimeoutFailsTestAndNamesCondition(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{TB: t}
 		Until(r, "a leader exists", func() bool { return false })
 		if !strings.HasSuffix(r.failure, "until a leader exists") {
@@ -48,7 +47,7 @@ func TestTimeoutFailsTestAndNamesCondition(t *testing.T) {
 }
 
 func TestWithinChecksAtLimitButNotLater(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for wait, want := range map[time.Duration]bool{time.Second: true, time.Second + 1: false} {
 			start := time.Now()
 			if got := Within(time.Second, func() bool { return time.Since(start) >= wait }); got != want {

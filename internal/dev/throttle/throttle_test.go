@@ -3,13 +3,12 @@ package throttle
 import (
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestCloseInterruptsThrottledWrite(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer far.Close()
 		conn := Conn(near, func() int64 { return 1 })

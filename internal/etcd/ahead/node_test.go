@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/metricdoc"
 )
 
@@ -46,7 +45,7 @@ type server struct {
 // withServer runs a test in virtual time, with a server that has stored the given entries and applied none.
 func withServer(t *testing.T, entries []*raftpb.Entry, test func(*server)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &server{t: t, log: raft.NewMemoryStorage(), limit: math.MaxUint64}
 		s.check(s.log.SetHardState(hardState(0)))
 		s.check(s.log.Append(entries))

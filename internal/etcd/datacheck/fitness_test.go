@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 )
 
@@ -210,7 +210,7 @@ func TestRequestsWaitForComparisonButNotLong(t *testing.T) {
 			wantWait: soon, wantErr: redirect.ErrUnfit,
 		},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := firstProcess(t)
 			began := time.Now()
 			p.doubt.begin(7)
@@ -224,7 +224,7 @@ func TestRequestsWaitForComparisonButNotLong(t *testing.T) {
 }
 
 func TestDoubtLastsThroughSlowSnapshot(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var d doubt
 		began := time.Now()
 		d.begin(7)
@@ -238,7 +238,7 @@ func TestDoubtLastsThroughSlowSnapshot(t *testing.T) {
 }
 
 func TestSuspectSendsNoSnapshotUntilItsWaitEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := &Monitor{Fitness: firstProcess(t).Fitness, start: new(startingMember).verifier("", true, 0)}
 		if m.PermitSnapshot(2) {
 			t.Error("an unverified member sends a snapshot")

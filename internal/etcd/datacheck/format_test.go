@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 	"reflect"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/internal/core/datacheck"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func readSample(t *testing.T, name string) []byte {
@@ -48,7 +48,7 @@ func TestReleasedMarkersKeepTheirMeaning(t *testing.T) {
 		}
 
 		marker := filepath.Join(t.TempDir(), "marker")
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			member := &startingMember{relation: datacheck.Different, diverged: diverged}
 			v := member.verifier(marker, true, 0)
 			go v.awaitVerdict(0)

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/raftdv/dv/internal/core/datacheck"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
@@ -73,7 +73,7 @@ func TestRoutinePassIsSpreadOverADay(t *testing.T) {
 		},
 		"defragmentation": {database: fakeDatabase{keys: 400, locked: true}, duration: time.Minute},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := tc.database.scrubber()
 			s.scrubRoutinely(justUnder(t, tc.duration))
 
@@ -93,7 +93,7 @@ func TestRequestedPassChecksAllRecordsAtABoundedRate(t *testing.T) {
 		"small records": {keys: 10_000, recordBytes: 100},
 		"large records": {keys: 40, recordBytes: 1 << 20},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			var last *adminpb.ScrubResponse
 			err := database.scrubber().scrubNow(t.Context(), func(r *adminpb.ScrubResponse) error {
@@ -112,7 +112,7 @@ func TestRequestedPassChecksAllRecordsAtABoundedRate(t *testing.T) {
 }
 
 func TestRequestedPassEndsWithItsCallAndWithTheMember(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		database := &fakeDatabase{keys: 10_000}
 		s := database.scrubber()
 		ignore := func(*adminpb.ScrubResponse) error { return nil }
@@ -145,7 +145,7 @@ func (g *growingDatabase) Scrub(from []byte, revision int64, _, _ int) (next []b
 }
 
 func TestPassEndsWhileKeysAreAppended(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		database := &growingDatabase{fakeDatabase: fakeDatabase{keys: 10}}
 		s := &scrubber{server: database, store: database}
 

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,7 +20,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/datacheck"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A startingMember is the server and transport of member 1, whose peers 2 and 3 have answered in the same way.
@@ -95,7 +95,7 @@ func TestMemberExitsOnlyIfRestoredOrRolledBackAndOutvoted(t *testing.T) {
 		},
 	} {
 		marker := filepath.Join(t.TempDir(), "marker")
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			v := tc.member.verifier(marker, tc.restored, 0)
 			go v.awaitVerdict(tc.readyIndex)
 			runVerifier(t, v)
@@ -129,7 +129,7 @@ func TestClientsWaitOnlyAtSuspect(t *testing.T) {
 			}
 		}
 
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			new(startingMember).verifier(marker, tc.restored, 0).awaitVerdict(0)
 			if waited := time.Since(began); waited != tc.want {
@@ -142,7 +142,7 @@ func TestClientsWaitOnlyAtSuspect(t *testing.T) {
 func TestMemberIsJudgedOnlyAfterReplayingItsLog(t *testing.T) {
 	for applied, want := range map[uint64]bool{9: false, 10: true} {
 		marker := filepath.Join(t.TempDir(), "marker")
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := &startingMember{relation: datacheck.Different, diverged: true, applied: applied}
 			runVerifier(t, s.verifier(marker, true, 10))
 			if s.exited != want {
@@ -191,7 +191,7 @@ func (anyCluster) Member(id types.ID) *membership.Member {
 
 func TestStalledStockPeerDoesNotDelayVerdict(t *testing.T) {
 	marker := filepath.Join(t.TempDir(), "marker")
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &memberWithStalledPeer{startingMember: new(startingMember), agreesAt: time.Now().Add(2 * replyTime)}
 		v := s.verifier(marker, true, 0)
 		v.cfg.Server = s

@@ -18,8 +18,6 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // forwarder is a server in a cluster of the voters 1 and 2 and the learner 3. Member 1 leads.
@@ -68,7 +66,7 @@ func (p hungPeer) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func TestStoppingServerDoesNotWaitForAPeerThatHangs(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newForwarder()
 		time.AfterFunc(time.Second, func() { close(s.stopping) })
 		client := http.Client{Transport: stoppingRoundTripper{s, hungPeer{}}, Timeout: time.Minute}
@@ -86,7 +84,7 @@ func TestLeaderChangeCancelsOnlyRequestsAddressedToLeader(t *testing.T) {
 		"/members/hashkv":    nil, "/version": nil, "/downgrade/enabled": nil,
 	} {
 		for _, inFlight := range []bool{true, false} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s, peer := newForwarder(), hungPeer{make(chan struct{})}
 				if !inFlight {
 					s.elect(2)
@@ -114,7 +112,7 @@ func TestLeaderChangeCancelsOnlyRequestsAddressedToLeader(t *testing.T) {
 }
 
 func TestWaitLeaderReturnsAsSoonAsLeaderIsElected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newForwarder()
 		s.leader.Store(0)
 		wait := func(ctx context.Context) (*membership.Member, error) {

@@ -12,8 +12,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const keepAlive = pb.Lease_LeaseKeepAlive_FullMethodName
@@ -57,7 +55,7 @@ func expectEnd(t *testing.T, what string, ended <-chan error, want error) {
 }
 
 func TestKeepAliveStreamThatRequiresLeaderLastsWhileOneIsHeard(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		tracker := NewTracker(electionTimeout, func() bool { return true })
 		gate := NewKeepAliveGate(tracker, func() {})
@@ -88,7 +86,7 @@ func TestKeepAliveStreamThatRequiresLeaderLastsWhileOneIsHeard(t *testing.T) {
 }
 
 func TestNewKeepAliveStreamWaitsForAnElection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		tracker := NewTracker(electionTimeout, func() bool { return true })
 		gate := NewKeepAliveGate(tracker, func() { heartbeat(2, 6)(tracker) })
 		expectEnd(t, "the stream", openStream(t.Context(), gate, keepAlive, true), nil)

@@ -3,6 +3,7 @@ package forward
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -10,7 +11,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/chans"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const electionTimeout = time.Second
@@ -58,7 +58,7 @@ func TestTrackerKnowsLeaderBeforeRaftLoopPublishesIt(t *testing.T) {
 		"this member is elected":    {events: []event{ready(0, 6), ready(4, 6), heartbeat(1, 5)}, want: 4},
 		"this member is deposed":    {events: []event{ready(4, 6), heartbeat(2, 7)}, want: 2},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			tracker := NewTracker(electionTimeout, func() bool { return !tc.mixed })
 			heartbeat(1, 5)(tracker)
 			ready(1, 5)(tracker)

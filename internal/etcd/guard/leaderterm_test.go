@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -11,8 +12,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // forwarded reports whether the member has forwarded a proposal since it was deposed.
@@ -22,7 +21,7 @@ func (l *testLeader) forwarded() bool {
 }
 
 func TestProposalOfLeaderIsValidOnlyInItsTerm(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 3, true)
 		asLeader, err := AsLeader(t.Context(), l.node)
 		l.check(err)
@@ -56,7 +55,7 @@ func TestProposalOfLeaderIsValidOnlyInItsTerm(t *testing.T) {
 
 func TestDeposedLeaderForwardsOnlyCheckpointsThatShortenNoLease(t *testing.T) {
 	for remaining, want := range map[int64]bool{0: true, 3: false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := newTestLeader(t, 3, true)
 			l.depose(raftpb.EntryNormal)
 

@@ -22,8 +22,6 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const (
@@ -236,7 +234,7 @@ func (l *testLeader) depose(typ raftpb.EntryType) {
 func withAndWithoutGuard(t *testing.T, test func(t *testing.T, guarded bool)) {
 	for name, guarded := range map[string]bool{"guarded": true, "plain raft": false} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { test(t, guarded) })
+			synctest.Test(t, func(t *testing.T) { test(t, guarded) })
 		})
 	}
 }
@@ -295,7 +293,7 @@ func TestMemberChangeSucceedsIfItArrivesBeforeLeaderAdvances(t *testing.T) {
 }
 
 func TestHeldMemberChangeIsAbandonedAtItsDeadline(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 5, true)
 		l.stalled = true
 		l.propose(raftpb.ConfChangeRemoveNode, 5)
@@ -315,7 +313,7 @@ func TestHeldMemberChangeIsAbandonedAtItsDeadline(t *testing.T) {
 
 // The member may be the only one that can win.
 func TestDeposedLeaderCampaignsWithVotersThatAreOneChangeOld(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 3, true)
 		l.stalled = true
 		l.propose(raftpb.ConfChangeAddNode, 4)
@@ -374,7 +372,7 @@ func TestLeaderRefusesMemberChangeThatWouldCostTheQuorum(t *testing.T) {
 		"addition of a learner":               {voters: 3, down: []uint64{3}, typ: addLearner, id: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := newTestLeader(t, c.voters, true, c.down...)
 				result := l.propose(c.typ, c.id)
 				l.run(2 * time.Second)
@@ -391,7 +389,7 @@ func TestLeaderRefusesMemberChangeThatWouldCostTheQuorum(t *testing.T) {
 }
 
 func TestVoterThatHasNotStartedDoesNotCountTowardsTheQuorum(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 2, true, 3, 4)
 		first := l.propose(raftpb.ConfChangeAddNode, 3)
 		l.run(0)
@@ -406,7 +404,7 @@ func TestVoterThatHasNotStartedDoesNotCountTowardsTheQuorum(t *testing.T) {
 }
 
 func TestLearnerIsPromotedOnlyOverDirectLink(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 3, true)
 		change := func(typ raftpb.ConfChangeType) error {
 			result := l.propose(typ, 4)
@@ -434,7 +432,7 @@ func TestLearnerIsPromotedOnlyOverDirectLink(t *testing.T) {
 
 // Raft panics when it applies the removal of the last voter.
 func TestLeaderRefusesToRemoveLastVoter(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 1, true)
 		before := l.loggedChanges()
 

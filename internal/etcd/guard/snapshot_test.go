@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const snapshotIndex = 100
@@ -35,7 +33,7 @@ func (l *testLeader) receiveSnapshot() error {
 }
 
 func TestSnapshotIsRefusedAfterAnElectionTimeout(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := leaderWithUnappliedLearner(t, true)
 
 		began := time.Now()
@@ -49,7 +47,7 @@ func TestSnapshotIsRefusedAfterAnElectionTimeout(t *testing.T) {
 func TestOlderMemberChangeDoesNotAlterMembersOfSnapshot(t *testing.T) {
 	// Raft's plain node is the negative control.
 	for guarded, wantMembers := range map[bool]int{true: 3, false: 4} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := leaderWithUnappliedLearner(t, guarded)
 			stepped := make(chan error, 1)
 			go func() { stepped <- l.receiveSnapshot() }()

@@ -4,12 +4,12 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/etcd/pace"
 )
 
@@ -97,7 +97,7 @@ func TestTransferOutlastsBurstThatTakesSeveralElectionTimeouts(t *testing.T) {
 }
 
 func TestTransferToSuccessorThatHasCaughtUpBeginsAtOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newBusyLeader(t, true, 0)
 		l.transfer(t.Context())
 		l.expectTransferee(successor)
@@ -105,7 +105,7 @@ func TestTransferToSuccessorThatHasCaughtUpBeginsAtOnce(t *testing.T) {
 }
 
 func TestWritesAreAppendedWhileSuccessorCatchesUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newBusyLeader(t, true, testElectionTicks)
 		l.transfer(t.Context())
 
@@ -135,7 +135,7 @@ func TestWaitForStalledSuccessorIsBounded(t *testing.T) {
 		"not at all":                  {deadline: testElectionTimeout, want: 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := newBusyLeader(t, true, 1)
 				ctx, cancel := context.WithTimeout(t.Context(), test.deadline)
 				defer cancel()
@@ -165,7 +165,7 @@ func TestPostponedTransferBeginsOnlyIfStillWanted(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := newBusyLeader(t, true, 1)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
@@ -185,7 +185,7 @@ func TestPostponedTransferBeginsOnlyIfStillWanted(t *testing.T) {
 
 // If pacing kept them until the transfer had failed, the writes could replace what their clients have written since.
 func TestWritesForwardedDuringFailedTransferAreNeverAppended(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newBusyLeader(t, true, 0)
 		l.node = pace.Wrap(l.node, func() time.Duration { return 0 })
 		l.transfer(t.Context())
@@ -204,7 +204,7 @@ func TestWritesForwardedDuringFailedTransferAreNeverAppended(t *testing.T) {
 
 func TestTransportKnowsOfARequestForAsLongAsItWaits(t *testing.T) {
 	for _, byOperator := range []bool{true, false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx := t.Context()
 			if !byOperator {
 				ctx = ForShutdown(ctx)

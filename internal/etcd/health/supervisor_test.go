@@ -22,7 +22,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/health"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/status"
@@ -157,7 +156,7 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 			delete(f.status.Config.Voters[0], 3)
 		}},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := startFakeMember(t, !tc.drainOff, tc.change)
 			ctx := t.Context()
 			if tc.timeout != 0 {
@@ -182,7 +181,7 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 }
 
 func TestDefragmentationLetsAdmittedWritesFinish(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startFakeMember(t, true, func(f *fakeMember) { f.leader = 2 })
 		clients := redirect.Interceptor{Shutdown: new(redirect.Shutdown), Drain: f.cfg.Drain}
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.MetadataClientAPIVersionKey, "3.7"))
@@ -215,7 +214,7 @@ func TestDefragmentationLetsAdmittedWritesFinish(t *testing.T) {
 }
 
 func TestEachKindOfAlarmIsListedOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startFakeMember(t, false, func(*fakeMember) {})
 		synctest.Wait()
 		if got := f.Supervisor.Alarms(); !slices.Equal(got, []string{"NOSPACE"}) {

@@ -19,7 +19,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/chans"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
@@ -203,7 +202,7 @@ type testCluster struct {
 }
 
 func inCluster(t *testing.T, test func(*testCluster)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &testCluster{T: t, members: map[string]*testMember{}}
 		c.m1 = c.add(1)
 		c.m2 = c.add(2)

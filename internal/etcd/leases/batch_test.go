@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,8 +19,6 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasehttp"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A recordingLessor answers with each lease's ID as its TTL, and records when it was last renewed.
@@ -98,7 +97,7 @@ func TestBatchAcknowledgesOnlyRenewalsThatNeedNotWait(t *testing.T) {
 		"no majority":          {cutOff: true},
 	} {
 		for _, forwarded := range []bool{false, true} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				inner := &recordingLessor{missing: tc.missing, slow: tc.slow}
 				leader := new(Lessor)
 				wrap(leader, inner, &fakeLeader{stuck: true, cutOff: tc.cutOff})
@@ -161,7 +160,7 @@ func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T)
 		"corruption alarm":    {log: requests{byOwner}, server: &fakeLeader{committed: 1, alarms: corrupt}},
 		"users are not known": {log: requests{byOwner}, server: &fakeLeader{committed: 1, defragments: true}},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			server := tc.server
 			server.stuck = true
 			server.users = ownerAuthStore{}
@@ -200,7 +199,7 @@ func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T)
 
 // An earlier version of etcd-dv would pass mustWait on to its client, which would take the lease for expired.
 func TestBatchEndsBeforeWaitingRenewalUnlessSenderUnderstandsThat(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		inner := new(recordingLessor)
 		leader := wrap(new(Lessor), inner, &fakeLeader{stuck: true})
 		store(t, leader, 1, requests{revoke(3)})
@@ -276,7 +275,7 @@ func TestLoneRenewalIsCheckedLikeABatch(t *testing.T) {
 		"unapplied revocation":       {leader: &fakeLeader{assured: true}, log: requests{revoke(1)}, want: []int64{mustWait}},
 		"a slow renewal is repeated": {leader: &fakeLeader{assured: true}, slow: 1, want: []int64{1}},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			inner := &recordingLessor{slow: tc.slow}
 			l := wrap(new(Lessor), inner, tc.leader)
 			store(t, l, 1, tc.log)

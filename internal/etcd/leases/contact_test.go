@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // startMixed returns a leader without confirmations, and the contexts of its probes, which nobody answers.
@@ -30,7 +29,7 @@ func answerProbe(l *Lessor, request []byte) {
 }
 
 func TestLeaderWithoutConfirmationsRenewsOnlyWithinAnElectionTimeoutOfAProbe(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, l, probes := startMixed()
 		go func() { answerProbe(l, <-probes) }()
 		began := time.Now()
@@ -57,7 +56,7 @@ func TestLeaderWithoutConfirmationsRenewsOnlyWithinAnElectionTimeoutOfAProbe(t *
 }
 
 func TestProbeThatTheSuccessorAnsweredProvesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		server, l, probes := startMixed()
 		l.contact.probe(t.Context(), 0)
 		server.deposed = true

@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/etcd/server/v3/lease"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // deposedDuringRead is a leader whose linearizable read is answered by its successor, before the server has
@@ -20,7 +19,7 @@ func (s deposedDuringRead) LinearizableReadNotify(context.Context) error {
 }
 
 func TestReadThatTheSuccessorAnsweredDoesNotConfirmARenewal(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := wrap(new(Lessor), &lease.FakeLessor{}, deposedDuringRead{noRows{new(fakeLeader)}})
 		if _, err := l.Renew(1); !errors.Is(err, lease.ErrNotPrimary) {
 			t.Errorf("Renew() = %v at a deposed leader, want ErrNotPrimary", err)
@@ -29,7 +28,7 @@ func TestReadThatTheSuccessorAnsweredDoesNotConfirmARenewal(t *testing.T) {
 }
 
 func TestDeposedLeaderForwardsRenewalsBeforeItsRaftLoopKnows(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		successor := wrap(new(Lessor), &recordingLessor{}, &fakeLeader{assured: true})
 		l := (&fakeLeader{cutOff: true, successor: 2}).lessor()
 
@@ -43,7 +42,7 @@ func TestDeposedLeaderForwardsRenewalsBeforeItsRaftLoopKnows(t *testing.T) {
 }
 
 func TestExistingConfirmationServesRenewalsButNoListOfKeys(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := (&fakeLeader{assured: true, cutOff: true}).lessor()
 		if _, err := l.Renew(1); err != nil {
 			t.Errorf("Renew() = %v, want nil", err)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -20,7 +21,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/etcd/inherit"
 )
 
@@ -49,7 +49,7 @@ func TestTimeToLiveIsReadAgainAfterAPromotion(t *testing.T) {
 		{promotions: maxReportAttempts - 1, wantRead: maxReportAttempts},
 		{promotions: maxReportAttempts, wantErr: etcderrors.ErrLeaderChanged},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := inheritingLeader(&lease.FakeLessor{})
 			var reads int64
 			read := func(context.Context, *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {

@@ -11,8 +11,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A renewingClient has sent renewals of the leases 1 to total, and has closed its side of the stream.
@@ -94,7 +92,7 @@ func TestKeepAliveStreamAnswersInOrderWithFewWaits(t *testing.T) {
 		"a batch ends early": {leases: 1000, server: countingRenewer{blocked: 500}, batches: 3, singles: 1},
 		"stock leader":       {leases: 1000, server: countingRenewer{err: errNoBatches}, batches: 1, singles: 1000},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			stream := NewKeepAliveStream(&renewingClient{ctx: t.Context(), total: tc.leases}, &tc.server, RequestOrder, time.Hour)
 			synctest.Wait()
 
@@ -112,7 +110,7 @@ func TestKeepAliveStreamAnswersInOrderWithFewWaits(t *testing.T) {
 }
 
 func TestKeepAliveStreamReadsAheadByAtMostOneBatch(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client := &renewingClient{ctx: t.Context(), total: 10 * maxBatchLeases}
 		NewKeepAliveStream(client, &countingRenewer{}, RequestOrder, time.Hour)
 		synctest.Wait()
@@ -124,7 +122,7 @@ func TestKeepAliveStreamReadsAheadByAtMostOneBatch(t *testing.T) {
 }
 
 func TestKeepAliveStreamRepeatsRenewalsThatClientWasSlowToRead(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var server countingRenewer
 		stream := NewKeepAliveStream(&renewingClient{ctx: t.Context(), total: 10}, &server, RequestOrder, time.Hour)
 		synctest.Wait()

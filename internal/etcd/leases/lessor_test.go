@@ -25,7 +25,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -181,7 +180,7 @@ func post(h http.Handler, path string, request proto.Message) int {
 }
 
 func TestLeaderThatMustServeNoDataListsNoKeysForFollower(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := new(fakeLeader).lessor()
 		l.PermitKeys = func(context.Context) error { return nil }
 		if got := forward(l); got == http.StatusServiceUnavailable {
@@ -197,7 +196,7 @@ func TestLeaderThatMustServeNoDataListsNoKeysForFollower(t *testing.T) {
 
 func TestRefusalToListKeysIsDelayedUnlessFollowerGivesUp(t *testing.T) {
 	for _, patience := range []time.Duration{refusalPause / 2, time.Minute} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := new(fakeLeader).lessor()
 			l.PermitKeys = func(context.Context) error { return errors.New("unfit") }
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -220,7 +219,7 @@ func TestForwardedRenewalWaitsOnlyForItsLease(t *testing.T) {
 		"unrelated entries":  {log: requests{put, grant(2)}, want: http.StatusOK},
 		"grant of the lease": {log: requests{put, grant(1)}, want: http.StatusBadRequest},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := (&fakeLeader{stuck: true}).lessor()
 			store(t, l, 1, tc.log)
 			h := l.Handler(l, func() <-chan struct{} { return nil })
@@ -289,7 +288,7 @@ func TestLeaseRequestWaitsOnlyForEntriesThatAffectIt(t *testing.T) {
 // A leader that cannot apply a revocation rejects requests for that lease after a second, but still
 // renews other leases.
 func TestLessorTimesOutOnUnappliedRevocation(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &fakeLeader{floor: 1, stuck: true}
 		l := s.lessor()
 		store(t, l, 1, requests{revoke(1)})
@@ -314,7 +313,7 @@ func TestLessorTimesOutOnUnappliedRevocation(t *testing.T) {
 // A new leader must apply the entries of earlier terms before it responds, because it does not know
 // which of them followers have committed. A deposed leader rejects forwarded requests.
 func TestNewLeaderAnswersLeaseRequestsOnlyAfterCatchingUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &fakeLeader{}
 		l := s.lessor()
 		s.deposed = true
@@ -341,7 +340,7 @@ func TestNewLeaderAnswersLeaseRequestsOnlyAfterCatchingUp(t *testing.T) {
 }
 
 func TestLeaderWithoutMajorityRejectsLeaseRequests(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &fakeLeader{cutOff: true, changed: make(chan struct{})}
 		l, begin := s.lessor(), time.Now()
 		if _, err := l.Renew(1); !errors.Is(err, etcderrors.ErrLeaderChanged) || s.fresh || time.Since(begin) != time.Second {
@@ -371,7 +370,7 @@ func TestLeaderWithoutMajorityRejectsLeaseRequests(t *testing.T) {
 }
 
 func TestLeaseExpiryButNotRenewalUsesLinearizableReadIfVoterRunsStockEtcd(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &fakeLeader{mixed: true, cutOff: true}
 		l := s.lessor()
 		if _, err := l.Renew(1); err != nil || s.reads.Load() != 0 || l.Confirms() {
@@ -396,7 +395,7 @@ func (noRows) ConfirmLeader(ctx context.Context, _ bool) error {
 }
 
 func TestLeaseRenewalFallsBackToLinearizableReadIfLeaderConfirmationIsSlow(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l, begin := new(Lessor), time.Now()
 		wrap(l, &lease.FakeLessor{}, noRows{&fakeLeader{}})
 		if _, err := l.Renew(1); err != nil || time.Since(begin) != slowConfirmation {
@@ -406,7 +405,7 @@ func TestLeaseRenewalFallsBackToLinearizableReadIfLeaderConfirmationIsSlow(t *te
 }
 
 func TestLeaseIsExtendedWhileItsRenewalWaits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l, inner := new(Lessor), &immortalLessor{Lessor: &lease.FakeLessor{}}
 		wrap(l, inner, &fakeLeader{cutOff: true})
 		if _, err := l.Renew(1); err == nil || inner.renewals.Load() != 1 {

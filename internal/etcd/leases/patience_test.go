@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/etcd/server/v3/lease"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A recoveringLeader is a Renewer whose Lessor reaches no majority until a given time.
@@ -89,7 +88,7 @@ func TestPatientRenewalWaitsForMajorityAsLongAsStockEtcd(t *testing.T) {
 
 	for name, tc := range cases {
 		for kind, call := range calls {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var renewer Renewer = newRecoveringLeader(tc.outage)
 				if !tc.impatient {
 					renewer = PatientRenewer{Renewer: renewer, Timeout: timeout}

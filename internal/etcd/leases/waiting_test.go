@@ -15,7 +15,6 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 
 	"github.com/raftdv/dv/internal/base/chans"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const waitTimeout = time.Hour
@@ -156,7 +155,7 @@ func (c *conversation) expect(d time.Duration, want ...int64) {
 }
 
 func TestResponsesOvertakeARenewalThatMustWait(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := converse(t, AnyOrder)
 
 		// The first request is alone, and takes etcd's path.
@@ -182,7 +181,7 @@ func TestResponsesOvertakeARenewalThatMustWait(t *testing.T) {
 }
 
 func TestLeasesBehindARenewalThatMustWaitAreRenewedButAnsweredInOrder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := converse(t, RequestOrder)
 		c.send(1, -1)
 		c.expect(time.Minute, 1)
@@ -202,7 +201,7 @@ func TestLeasesBehindARenewalThatMustWaitAreRenewedButAnsweredInOrder(t *testing
 
 func TestRenewalThatMustWaitTimesOut(t *testing.T) {
 	for _, order := range []Order{RequestOrder, AnyOrder} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := converse(t, order)
 			c.send(-1, -2)
 			c.expect(waitTimeout - time.Second)
@@ -214,7 +213,7 @@ func TestRenewalThatMustWaitTimesOut(t *testing.T) {
 }
 
 func TestSlowRenewalAtStockLeaderIsNotAbandoned(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := converse(t, AnyOrder)
 		c.server.stock = true
 		c.send(-1)
@@ -227,7 +226,7 @@ func TestSlowRenewalAtStockLeaderIsNotAbandoned(t *testing.T) {
 }
 
 func TestStreamSetsBoundedNumberOfLeasesAside(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := converse(t, AnyOrder)
 		var ids []int64
 		for id := range int64(maxWaitingLeases + 3*maxBatchLeases) {

@@ -11,8 +11,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const (
@@ -82,7 +80,7 @@ func stepLarge(t *testing.T, n raft.Node, from uint64, count int) {
 }
 
 func TestBurstIsSpreadOverReadys(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, inner := newPacedNode(3)
 		stepLarge(t, n, 1, 2*entriesPerReady+1)
 
@@ -96,7 +94,7 @@ func TestBurstIsSpreadOverReadys(t *testing.T) {
 }
 
 func TestBurstIsNotPacedWithoutFollowers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, inner := newPacedNode(1)
 		stepLarge(t, n, 1, 2*entriesPerReady)
 
@@ -107,7 +105,7 @@ func TestBurstIsNotPacedWithoutFollowers(t *testing.T) {
 }
 
 func TestBurstIsNotPacedOnASlowDisk(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, inner := newPacedNode(3)
 		inner.latency = 2 * maxSyncTime
 		stepLarge(t, n, 1, 2*entriesPerReady)
@@ -119,7 +117,7 @@ func TestBurstIsNotPacedOnASlowDisk(t *testing.T) {
 }
 
 func TestSmallProposalOvertakesBurst(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, inner := newPacedNode(3)
 		stepLarge(t, n, 1, 2*entriesPerReady)
 		inner.take()
@@ -132,7 +130,7 @@ func TestSmallProposalOvertakesBurst(t *testing.T) {
 }
 
 func TestForwardedProposalDoesNotWaitForWholeBurstAtLeader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, inner := newPacedNode(3)
 		stepLarge(t, n, 1, 3*entriesPerReady)
 		stepLarge(t, n, 2, 1)
@@ -149,7 +147,7 @@ func TestForwardedProposalDoesNotWaitForWholeBurstAtLeader(t *testing.T) {
 }
 
 func TestWaitingProposalsExpireWithoutError(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, inner := newPacedNode(3)
 		stepLarge(t, n, 1, entriesPerReady)
 		inner.take()
@@ -174,7 +172,7 @@ func TestWaitingProposalsExpireWithoutError(t *testing.T) {
 }
 
 func TestWaitingProposalFailsWhenNodeStops(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _ := newPacedNode(3)
 		stepLarge(t, n, 1, entriesPerReady)
 

@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -16,7 +17,6 @@ import (
 
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/network"
 )
@@ -41,7 +41,7 @@ func Virtual(t *testing.T, f func(*testing.T)) {
 	memory = new(memnet.Network)
 	defer func() { memory = nil }()
 
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// The members' tickers keep the clock running, so synctest does not detect a test that hangs.
 		watchdog := time.AfterFunc(maxVirtualTime, func() {
 			debug.SetTraceback("all")

@@ -15,7 +15,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -88,7 +87,7 @@ func TestCallInProgressIsRefusedOnlyIfItIsARead(t *testing.T) {
 		"nested txn":    {txnOf(&pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txnOf(putOp)}}), errTimeout},
 		"lock":          {&v3lockpb.LockRequest{}, errTimeout},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			d := newDrain("")
 			_, err := call(clientv3Context(t), d, tc.req, func(ctx context.Context, _ any) (any, error) {
 				d.Set(status.DiskHung)
@@ -106,7 +105,7 @@ func TestCallInProgressIsRefusedOnlyIfItIsARead(t *testing.T) {
 }
 
 func TestHeldCallIsAdmittedWhenThePartitionEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDrain(status.CutOff)
 		result := make(chan error)
 		go func() {
@@ -136,7 +135,7 @@ func TestResumableStreamsEndEvenIfTheirHandlerIsBlocked(t *testing.T) {
 		pb.Maintenance_Snapshot_FullMethodName: false,
 		pb.KV_RangeStream_FullMethodName:       false,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			d := newDrain("")
 			release := make(chan struct{})
 			defer close(release)

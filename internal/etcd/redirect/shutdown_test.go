@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,7 +14,6 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
@@ -28,7 +28,7 @@ func (readyStream) SendMsg(any) error          { return nil }
 func (readyStream) RecvMsg(any) error          { return nil }
 
 func TestShutdownEndsTraceThatIsFollowed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var s Shutdown
 		follow := func(_ any, ss grpc.ServerStream) error {
 			<-ss.Context().Done()
@@ -47,7 +47,7 @@ func TestShutdownEndsTraceThatIsFollowed(t *testing.T) {
 
 func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
 	const renewalTime = 2 * time.Second
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var s Shutdown
 		renewed := 0
 		renew := func(_ any, ss grpc.ServerStream) error {
@@ -76,7 +76,7 @@ func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
 
 // Without a quorum a call of Lock outlives the gRPC servers, and etcd closes its store meanwhile.
 func TestLockCallDoesNotReadStoreAfterShutdown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var s Shutdown
 		s.End(t.Context())
 		s.Close()

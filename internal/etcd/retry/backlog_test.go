@@ -13,8 +13,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/pkg/v3/wait"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const requestTimeout = 7 * time.Second
@@ -84,7 +82,7 @@ func (s *busyServer) expect(ctx context.Context, t *testing.T, want outcome) {
 }
 
 func TestRefusedWriteIsRepeatedOnceTheBacklogIsApplied(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newBusyServer()
 		for range 3 {
 			s.applyAfter(700 * time.Millisecond)
@@ -95,7 +93,7 @@ func TestRefusedWriteIsRepeatedOnceTheBacklogIsApplied(t *testing.T) {
 }
 
 func TestStalledMemberDelaysOnlyItsFirstRefusals(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newBusyServer()
 		s.applyAfter(time.Minute)
 
@@ -113,7 +111,7 @@ func TestStalledMemberDelaysOnlyItsFirstRefusals(t *testing.T) {
 }
 
 func TestSlowMemberDelaysOnlyItsFirstRefusals(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const perBacklog = maxBacklogWait * 3 / 2
 		s := newBusyServer()
 		s.applyAfter(perBacklog)
@@ -132,7 +130,7 @@ func TestSlowMemberDelaysOnlyItsFirstRefusals(t *testing.T) {
 }
 
 func TestWriteWithAShortDeadlineIsRefusedAtOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newBusyServer()
 		s.applyAfter(time.Millisecond)
 
@@ -143,7 +141,7 @@ func TestWriteWithAShortDeadlineIsRefusedAtOnce(t *testing.T) {
 }
 
 func TestCanceledWriteIsNotRepeated(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newBusyServer()
 		s.applyAfter(time.Second / 2)
 
@@ -167,7 +165,7 @@ func TestRepeatedWritesAreBounded(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newBusyServer()
 
 				// The second round shows that the first has freed its places.
@@ -213,7 +211,7 @@ func TestOnlyWritesThatWereNeverProposedAreRepeated(t *testing.T) {
 		{name: "login, which may propose twice", req: &pb.AuthenticateRequest{}, err: rpctypes.ErrTooManyRequests},
 	}
 	for _, test := range tests {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := newBusyServer()
 			s.apply(s.CommittedIndex())
 			inner := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {

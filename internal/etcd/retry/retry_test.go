@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,7 +17,6 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -102,7 +102,7 @@ func TestRequestsThatTheServerMakesForAClientAreRetried(t *testing.T) {
 }
 
 func TestKeyOfACanceledLockIsNotDeletedMuchLater(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		data, err := proto.Marshal(&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{}})
 		if err != nil {
 			t.Fatal(err)
@@ -158,7 +158,7 @@ func (s electingServer) Leader() types.ID {
 }
 
 func TestRequestWaitsForNewLeaderOnlyShortlyAfterLeaderLoss(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var v Vacancy
 		s, tr := electingServer{elected: make(chan struct{})}, &fakeRetrier{on: true}
 		expect := func(when string, leader types.ID, wait time.Duration) {

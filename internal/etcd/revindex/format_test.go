@@ -7,11 +7,10 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestReleasedIndexStaysReadable(t *testing.T) {
@@ -46,7 +45,7 @@ func TestUnusableFileIsReplacedUnlessItsVersionIsLater(t *testing.T) {
 		"\x00\x00\x00\x00\x00\x00\x00\x01cut off":      false,
 		"garbage in place of the version":              false,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "index")
 			if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
 				t.Fatal(err)

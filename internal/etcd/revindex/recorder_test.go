@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -76,7 +75,7 @@ func TestIndexSurvivesRestartOnlyWithSameHistory(t *testing.T) {
 		"other history":  {history: 1, revision: 9, entries: 1, discarded: 1},
 		"corrupt file":   {corrupt: true, revision: 9, entries: 1, discarded: 1},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "index")
 			record(t, newTestRecorder(file, 0), 5, 6)
 			if c.corrupt {
@@ -93,7 +92,7 @@ func TestIndexSurvivesRestartOnlyWithSameHistory(t *testing.T) {
 }
 
 func TestStoreWithoutWritesGetsNoFile(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "index")
 		record(t, newTestRecorder(file, 0), emptyRevision)
 
@@ -110,7 +109,7 @@ func TestWritesAreLimitedAndDiskFaultsStopNothing(t *testing.T) {
 		"full": {1, 35, 5, 5},
 		"hung": {1, 35, 1, 0},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var writes atomic.Int32
 			r := newTestRecorder(filepath.Join(t.TempDir(), "index"), 0)
 			r.write = func(string, []byte) error {
@@ -139,7 +138,7 @@ func TestMetricsHaveValuesAndAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newTestRecorder(filepath.Join(t.TempDir(), "index"), 0)
 		record(t, r, 5, 0, 6)
 		r.Registerer.MustRegister(r) // This panics unless the recorder has unregistered itself.

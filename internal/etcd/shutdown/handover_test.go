@@ -5,12 +5,12 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/internal/core/placement"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // stoppingCluster is a cluster of five as its leader, member 1, sees it. Lower IDs connected earlier.
@@ -91,7 +91,7 @@ func TestHandOverWaitsOnlyForSuccessorThatCanWin(t *testing.T) {
 		"majority exits":       {cluster: &stoppingCluster{exiting: ids{2, 4, 5}}, wantTried: ids{2}, wantError: true},
 		"another member leads": {cluster: &stoppingCluster{winner: 5}, wantTried: ids{2}},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := tc.cluster
 			c.leader = 1
 			handOver := HandOver{

@@ -9,11 +9,10 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const testBlock = 4096
@@ -141,7 +140,7 @@ func settledEnd(w *Writer) int64 {
 }
 
 func TestFillingStaysWithinItsDistanceAndItsLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const limit = aheadBytes + chunkBytes + testBlock
 		f := preallocated(t, t.TempDir(), 2*aheadBytes)
 		w := start(f, buffered(f), testBlock, limit+100, mustNotFail(t))
@@ -158,7 +157,7 @@ func TestFillingStaysWithinItsDistanceAndItsLimit(t *testing.T) {
 }
 
 func TestFillingPausesWhileAppendsAreLarge(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := preallocated(t, t.TempDir(), 2*aheadBytes)
 		w := start(f, buffered(f), testBlock, 2*aheadBytes, mustNotFail(t))
 		defer w.Stop()
@@ -177,7 +176,7 @@ func TestFillingPausesWhileAppendsAreLarge(t *testing.T) {
 }
 
 func TestFillingTakesATenthOfASlowDisksTime(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const chunkTime = 13 * time.Millisecond
 		chunks := 0
 		w := start(preallocated(t, t.TempDir(), aheadBytes), funcDevice(func(int64, int64) error {

@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -42,7 +42,7 @@ func TestHungDialIsRetried(t *testing.T) {
 // The timeout doubles, so that distant members that dial simultaneously do not cancel each other's
 // dials forever.
 func TestHungDialTimeoutDoubles(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &Peer{}
 		dial := func(takes time.Duration, met bool) (time.Duration, error) {
 			begin := time.Now()

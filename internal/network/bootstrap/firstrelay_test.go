@@ -6,10 +6,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 type testConn struct {
@@ -52,7 +52,7 @@ func TestRelayDialUsesFirstRelayThatConnects(t *testing.T) {
 		{"maxRelays hang", []answer{{time.Second, no}, {never, nil}, {never, nil}, {never, nil}, {0, nil}}, 5, time.Second, 5, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var relays []*Peer
 				for i := range c.answers {
 					relays = append(relays, &Peer{id: fabric.MemberID(i + 1)})

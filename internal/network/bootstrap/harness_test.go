@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -19,7 +20,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/memnet"
 	"github.com/raftdv/dv/fabric/stream"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
 )
@@ -35,7 +35,7 @@ func virtual(t *testing.T, f func(*testing.T)) {
 	memory = new(memnet.Network)
 	defer func() { memory = nil }()
 
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// The clock stops when the test ends, so let the goroutines that wait for a timeout exit first.
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		f(t)

@@ -9,14 +9,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A dial succeeds within hedgeInterval after a link recovers, however long the outage was, and
 // pending connection attempts do not accumulate.
 func TestHedgedDialConnectsSoonAfterRecovery(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const cut = time.Minute
 		begin := time.Now()
 		var underWay, most atomic.Int64
@@ -46,7 +44,7 @@ func TestHedgedDialConnectsSoonAfterRecovery(t *testing.T) {
 }
 
 func TestHedgedDialClosesLateConnections(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		late := make(chan net.Conn, 1)
 		var attempts atomic.Int64
 		dial := hedgedDial(func(context.Context, string, string) (net.Conn, error) {

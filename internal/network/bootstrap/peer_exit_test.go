@@ -15,7 +15,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/stream"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestIsClosedRecognizesOnlyCloseByRemoteEnd(t *testing.T) {
@@ -63,7 +62,7 @@ func TestDialErrorsAreClassifiedAsPeerExitOrInconclusive(t *testing.T) {
 
 // The error comes from net/http itself, so this test fails if a release of Go changes it.
 func TestConnectionClosedBeforeRequestCountsAsCutShort(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dial := func(context.Context, string, string) (net.Conn, error) {
 			local, remote := net.Pipe()
 			return local, remote.Close()

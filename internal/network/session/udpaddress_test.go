@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/network/bootstrap"
 )
 
@@ -41,7 +41,7 @@ func configWith(listeners, advertised string) Config {
 }
 
 func TestUDPBindsListenerThatPeersReachInAnyOrder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ listeners, advertised, want string }{
 			{"localhost:7", "localhost:7", "localhost:7"},
 			{"127.0.0.1:7 192.0.2.1:7", "192.0.2.1:7", "192.0.2.1:7"},

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/ops/fsync"
 )
@@ -145,7 +145,7 @@ func answers(m *machine) map[string]Finding {
 
 // Every probe can report all three answers, and a fault for one probe does not affect the others.
 func TestEveryProbeReportsYesNoAndUnknown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		if len(probeFaults) != len(probes) {
 			t.Errorf("there are %d probes, but faults for %d", len(probes), len(probeFaults))
 		}
@@ -173,7 +173,7 @@ func TestEveryProbeReportsYesNoAndUnknown(t *testing.T) {
 }
 
 func TestTransportVerdictDependsOnRequiredAndRecommendedProbes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		built := []fabric{{name: "x", required: []string{udpSocket}, recommended: []string{udpGRO}}}
 		for name, c := range map[string]struct {
 			change func(*machine)
@@ -213,7 +213,7 @@ func TestTransportVerdictDependsOnRequiredAndRecommendedProbes(t *testing.T) {
 
 // A machine without an RDMA device reports only the device as missing, not its ports and addresses.
 func TestMissingRDMADeviceSkipsDependentProbes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := capableMachine()
 		probeFaults[rdmaDevice].no(m)
 		for _, v := range runProbes(t.Context(), m, probes, fabrics).Verdicts {
@@ -262,7 +262,7 @@ func TestEveryProbeExistsAndIsUsed(t *testing.T) {
 
 // The other tests in this repository rely on the TCP (stream) and UDP transports.
 func TestStreamAndUDPWorkOnThisMachine(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// The virtual clock does not advance while a probe is in a system call, so no probe times out.
 		// The deadlines of sockets use the real clock.
 		m := thisMachine()

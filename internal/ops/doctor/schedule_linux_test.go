@@ -8,11 +8,10 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // The files in testdata hold the output of iproute2 6.1 on Linux 6.1, in the virtual machine of
@@ -74,7 +73,7 @@ func (h *recordedHost) report() (r Report) {
 	}
 
 	// No probe can time out in virtual time.
-	bubble.Test(h.t, func(t *testing.T) { r = m.checkSchedule(t.Context(), h.opts) })
+	synctest.Test(h.t, func(t *testing.T) { r = m.checkSchedule(t.Context(), h.opts) })
 	return r
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -17,7 +18,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/raftdv/dv/internal/base/chans"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 )
@@ -118,7 +118,7 @@ func (partialDNS) LookupNetIP(ctx context.Context, _, host string) ([]netip.Addr
 }
 
 func TestCertificateMayNameItsHostThroughDNS(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for names, want := range map[string]bool{
 			"":                             true,
 			"slow.test forward.test":       true,

@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -207,7 +207,7 @@ func TestEvidenceAgainstCertificateExposesNoMemberAfterRestart(t *testing.T) {
 }
 
 func TestExposedCertificateIsLoggedAgain(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		s := start(Config{})
 		s.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))

@@ -3,13 +3,13 @@ package auditor
 import (
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
-	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -68,7 +68,7 @@ func TestRenewedCertificateTakesThePlaceOfRevokedOne(t *testing.T) {
 }
 
 func TestExpiredCertificateCanBeNamedUnlessItIsForeign(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := start(Config{TLS: certificate(t, "192.0.2.1")})
 		foreign := start(Config{TLS: certificate(t, "192.0.2.1")})
 		time.Sleep(time.Until(s.signer.Key.Leaf().NotAfter) + time.Hour)

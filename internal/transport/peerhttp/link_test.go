@@ -17,7 +17,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // delay is how long a frame takes in one direction. The tests run in virtual time.
@@ -95,7 +94,7 @@ func ask(l *Link, method, body string) (r result) {
 }
 
 func TestConcurrentRequestsTakeOneRoundTrip(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, _ := connect(t, echo)
 		var wg sync.WaitGroup
 		for i := range 1000 {
@@ -112,7 +111,7 @@ func TestConcurrentRequestsTakeOneRoundTrip(t *testing.T) {
 
 func TestRequestSurvivesAChangeOfFabricAndIsServedOnce(t *testing.T) {
 	for _, lost := range []string{"request", "response", "ack"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var served atomic.Int32
 			client, server := connect(t, func(w http.ResponseWriter, r *http.Request) {
 				served.Add(1)
@@ -141,7 +140,7 @@ func TestRequestSurvivesAChangeOfFabricAndIsServedOnce(t *testing.T) {
 func TestLargeResponseSurvivesLossesAndDuplicates(t *testing.T) {
 	want := make([]byte, 5*maxBody+7)
 	rand.NewChaCha8([32]byte{}).Read(want)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := connect(t, func(w http.ResponseWriter, _ *http.Request) { w.Write(want) })
 		for _, ends := range [][2]*Link{{client, server}, {server, client}} {
 			var n atomic.Int32 // each frame is lost, then arrives without an ack, then arrives again
@@ -173,7 +172,7 @@ func TestResponsePartsFromDifferentHandlerCallsAreNotMixed(t *testing.T) {
 }
 
 func TestRequestIsRepeatedIfDroppedAfterItsAck(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := connect(t, echo)
 		var n atomic.Int32
 		route(client, server, func() (_, _, _ bool) { return n.Add(1) > 1, true, true })
@@ -188,7 +187,7 @@ func TestHangingDirectRequestIsRetriedOrFailedWhenAnotherRouteAppears(t *testing
 		http.MethodGet:  {200, "x", time.Second + 2*delay, nil},
 		http.MethodPost: {0, "", time.Second, ErrRouteChanged},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			client, server := connect(t, echo)
 			client.SetRoute(Route{})
 			time.AfterFunc(time.Second, func() { route(client, server, nil) })
@@ -201,7 +200,7 @@ func TestHangingDirectRequestIsRetriedOrFailedWhenAnotherRouteAppears(t *testing
 
 func TestPostFailsAtOnceWhenThePeerRestartsOrIsLost(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			client, server := connect(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 			var next Route
 			if restarts {
@@ -216,7 +215,7 @@ func TestPostFailsAtOnceWhenThePeerRestartsOrIsLost(t *testing.T) {
 }
 
 func TestHandlerRunsUntilTheClientGivesUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began, ended := time.Now(), make(chan time.Duration, 1)
 		client, server := connect(t, func(_ http.ResponseWriter, r *http.Request) {
 			<-r.Context().Done()
@@ -236,7 +235,7 @@ func TestHandlerRunsUntilTheClientGivesUp(t *testing.T) {
 }
 
 func TestRequestIsNotServedWithoutRouteBackToPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := connect(t, func(http.ResponseWriter, *http.Request) { t.Error("the handler was called") })
 		server.SetRoute(Route{})
 		if got := ask(client, http.MethodPost, "x"); got.err == nil {
@@ -246,7 +245,7 @@ func TestRequestIsNotServedWithoutRouteBackToPeer(t *testing.T) {
 }
 
 func TestPanicFailsOnlyTheRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, _ := connect(t, func(http.ResponseWriter, *http.Request) { panic("planted") })
 		if got := ask(client, http.MethodGet, ""); got.status != http.StatusInternalServerError || !strings.Contains(got.body, "planted") {
 			t.Errorf("got %+v", got)
@@ -256,7 +255,7 @@ func TestPanicFailsOnlyTheRequest(t *testing.T) {
 
 func TestRequestsBeingServedAreBounded(t *testing.T) {
 	for size, want := range map[int]int{1: maxServing, maxBody: maxServingBytes / maxBody} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l, body, taken := NewLink(t.Context(), Config{}), make([]byte, size), 0
 			for taken <= want && l.receiveRequest(l.nextID(), body) == nil {
 				taken++

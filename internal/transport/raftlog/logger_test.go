@@ -6,15 +6,14 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestGroupsShareOneLimitForEachLevel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var text strings.Builder
 		out := &raft.DefaultLogger{Logger: log.New(&text, "", 0)}
 		limiter := NewLimiter(nil)

@@ -15,7 +15,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func marshal(t *testing.T, m *raftpb.Message) []byte {
@@ -61,7 +60,7 @@ func TestSnapshotMessageWithTooManyEntriesIsRejected(t *testing.T) {
 
 // Invalid frames from a Byzantine peer must not crash a member or exhaust its memory.
 func TestInvalidFramesAreRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 2), newPeer(t, 1)
 		open, forged := marshal(t, snapMsg(1, 2)), marshal(t, snapMsg(9, 2))
 		for name, c := range map[string]struct {
@@ -109,7 +108,7 @@ func TestInvalidFramesAreRejected(t *testing.T) {
 
 // A receiver rejects a snapshot while it cannot respond to the sender, and accepts it afterwards.
 func TestSnapshotIsRejectedWhileReceiverCannotReply(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 2), newPeer(t, 1)
 		open := func() error {
 			return p.sendTo(ts, header{kind: kindOpen, transfer: 7, total: 10}, marshal(t, snapMsg(1, 2)))
@@ -127,7 +126,7 @@ func TestSnapshotIsRejectedWhileReceiverCannotReply(t *testing.T) {
 
 // The result is repeated to a sender that missed it, and Raft receives the snapshot only once.
 func TestTransferResultIsRepeatedToSenderThatMissedIt(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ts, taken := newTransfers(t, 2), 0
 		ts.cfg.Process = func(context.Context, *raftpb.Message) error { taken++; return nil }
 		for range 2 {
@@ -226,7 +225,7 @@ func FuzzTransfer(f *testing.F) {
 	f.Add(seed, uint64(4), byte(kindData), uint64(0), []byte("data"))
 
 	f.Fuzz(func(t *testing.T, message []byte, total uint64, k byte, offset uint64, body []byte) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ts := newTransfers(t, 2)
 			p := newPeer(t, 1)
 			_ = p.sendTo(ts, header{kind: kindOpen, transfer: 7, total: total}, message)

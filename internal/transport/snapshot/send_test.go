@@ -14,7 +14,6 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // result is the outcome of a transfer.
@@ -68,7 +67,7 @@ func (l *lossy) connect(to *fakePeer, at *Transfers, from *fakePeer, sender *Tra
 // A database arrives intact despite frame loss in both directions.
 func TestTransferSurvivesFrameLoss(t *testing.T) {
 	for _, percent := range []int{0, 20} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			a, b := newTransfers(t, 1), newTransfers(t, 2)
 			a.cfg.Stall, b.cfg.Stall = time.Hour, time.Hour
 			toA, toB := newPeer(t, 1), newPeer(t, 2)
@@ -95,7 +94,7 @@ func TestTransferSurvivesFrameLoss(t *testing.T) {
 
 // A sender that has no flow-control credit pauses between attempts to send instead of spinning.
 func TestSenderPausesWithoutFlowControlCredit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, 2)
 		p.full = true
 		if end := <-send(newTransfers(t, 1), p, bytes.NewReader(randomDB(100)), 100); end.err == nil || end.responded {
@@ -110,7 +109,7 @@ func TestSenderPausesWithoutFlowControlCredit(t *testing.T) {
 // If the receiver consumes nothing, the sender reads at most its own window from the source,
 // whatever window the receiver advertises. The transfer then times out.
 func TestStalledReceiverLimitsSender(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 1), newPeer(t, 2)
 		source := bytes.NewReader(randomDB(4 << 20))
 		end := send(ts, p, source, source.Len())
@@ -174,7 +173,7 @@ func TestStaleResendRequestDoesNotFailTransfer(t *testing.T) {
 // CancelSends cancels transfers to a peer's previous incarnation, and spares those to the current
 // one.
 func TestCancelSendsKeepsTransfersToCurrentPeerProcess(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ts := newTransfers(t, 1)
 		to := func(id fabric.MemberID, incarnation uint64) <-chan result {
 			p := newPeer(t, id)
@@ -203,7 +202,7 @@ func TestCancelSendsKeepsTransfersToCurrentPeerProcess(t *testing.T) {
 }
 
 func TestReceiverLearnsTheGroupOfEachSnapshot(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b := newTransfers(t, 1), newTransfers(t, 2)
 		toA, toB := newPeer(t, 1), newPeer(t, 2)
 		net := &lossy{rand: rand.New(rand.NewPCG(1, 1))}

@@ -7,12 +7,11 @@ import (
 	"io"
 	"math/rand/v2"
 	"testing"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
+	"testing/synctest"
 )
 
 func TestStreamMayExceedFourGiB(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const size = 1<<32 + 1
 		sent, received := crc32.NewIEEE(), crc32.NewIEEE()
 		from := &streamer{source: io.TeeReader(io.LimitReader(rand.NewChaCha8([32]byte{}), size), sent)}

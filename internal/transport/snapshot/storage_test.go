@@ -8,12 +8,11 @@ import (
 	"math/rand/v2"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A streamer sends source, and passes what it receives to save.
@@ -67,7 +66,7 @@ func transferBetween(t *testing.T, from, to raft.Storage, loss int) (data []byte
 func TestStreamOfUnknownSizeArrivesIntact(t *testing.T) {
 	for _, size := range []int{0, 1, Chunk, Chunk + 1, testWindow + 7} {
 		for _, loss := range []int{0, 20} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				want := randomDB(size)
 				from := &streamer{source: iotest.DataErrReader(bytes.NewReader(want))}
 
@@ -81,7 +80,7 @@ func TestStreamOfUnknownSizeArrivesIntact(t *testing.T) {
 }
 
 func TestStreamerReceivesSnapshotOfPlainStorageUnderItsOwnName(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		snap := snapMsg(1, 2).Snapshot
 		snap.Data = randomDB(Chunk + 1)
 		from := raft.NewMemoryStorage()
@@ -103,7 +102,7 @@ func TestStreamerReceivesSnapshotOfPlainStorageUnderItsOwnName(t *testing.T) {
 
 // A truncated archive fails with the error that io.ReadFull also uses for a short last chunk.
 func TestFailedStreamIsNotTakenForShortOne(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		source := io.MultiReader(bytes.NewReader(randomDB(Chunk+1)), iotest.ErrReader(io.ErrUnexpectedEOF))
 		to := &streamer{save: func(io.Reader) error { return nil }} // It does not read to the end.
 

@@ -5,14 +5,13 @@ package lessortest
 import (
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/storage/backend"
-
-	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const (
@@ -28,7 +27,7 @@ type patchedLessor interface {
 
 // withLessor runs test in virtual time, with a follower's lessor that has the leases 1 to n.
 func withLessor(t *testing.T, n lease.LeaseID, test func(*testing.T, patchedLessor)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		db := backend.NewDefaultBackend(zap.NewNop(), filepath.Join(t.TempDir(), "db"))
 		defer db.Close()
 		cfg := lease.LessorConfig{ExpiredLeasesRetryInterval: time.Hour}
