@@ -51,6 +51,10 @@ func unannounced(changelog string, names []string) []string {
 // Commands returns a name for cmd and each command below it, such as "raftdv status", and one for each flag that
 // they accept, such as "raftdv status --wait" or "raftdv status -w".
 func Commands(cmd *cobra.Command) []string {
+	if cmd.Hidden {
+		return nil // It serves the program itself.
+	}
+
 	path := cmd.CommandPath()
 	names := []string{path}
 	add := func(f *pflag.Flag) {
