@@ -224,12 +224,22 @@ func ChangeOfRate(before, after Count) Change {
 	shareAfter := after.Seconds / (before.Seconds + after.Seconds)
 
 	switch {
-	case (stats.BinomialDist{N: events, P: 1 - shareAfter}).CDF(float64(before.Events)) < tail:
+	case binomialCDF(before.Events, events, 1-shareAfter) < tail:
 		return Worse
-	case (stats.BinomialDist{N: events, P: shareAfter}).CDF(float64(after.Events)) < tail:
+	case binomialCDF(after.Events, events, shareAfter) < tail:
 		return Better
 	}
 	return Unresolved
+}
+
+// binomialCDF returns the probability of at most k successes in n trials.
+func binomialCDF(k, n int, p float64) float64 {
+	const maxExact = 10_000 // The exact sum does not converge for much larger n.
+	d := stats.BinomialDist{N: n, P: p}
+	if n > maxExact {
+		return d.NormalApprox().CDF(float64(k) + 0.5)
+	}
+	return d.CDF(float64(k))
 }
 
 // unpairedRatio returns the ratio of the medians of two independent samples of positive values. Its interval holds

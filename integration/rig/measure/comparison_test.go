@@ -81,6 +81,8 @@ func TestRatesDifferOnlyIfChanceCannotExplainIt(t *testing.T) {
 		{before: Count{Events: 2, Seconds: 60}, after: Count{Events: 9, Seconds: 60}, want: Unresolved},
 		{before: Count{Events: 2, Seconds: 60}, after: Count{Events: 10, Seconds: 60}, want: Worse},
 		{before: Count{Events: 2, Seconds: 60}, after: Count{Events: 20, Seconds: 600}, want: Unresolved},
+		{before: Count{Events: 5_000_000, Seconds: 60}, after: Count{Events: 5_001_000, Seconds: 60}, want: Unresolved},
+		{before: Count{Events: 5_000_000, Seconds: 60}, after: Count{Events: 5_010_000, Seconds: 60}, want: Worse},
 	} {
 		if got := ChangeOfRate(tc.before, tc.after); got != tc.want {
 			t.Errorf("ChangeOfRate(%+v, %+v) = %q, want %q", tc.before, tc.after, got, tc.want)
