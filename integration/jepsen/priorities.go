@@ -20,10 +20,7 @@ func (t *Test) validatePriorities() error {
 			t.formatPriorities(), t.Members))
 	}
 	for _, p := range t.Priorities {
-		if p < placement.MinPriority || p > placement.MaxPriority {
-			errs = append(errs, fmt.Errorf("invalid priority %d: use %d to %d",
-				p, placement.MinPriority, placement.MaxPriority))
-		}
+		errs = append(errs, placement.CheckPriority(p))
 	}
 	if _, ok := t.ChosenFlags()["dv-leader-priority"]; ok {
 		errs = append(errs, errors.New("--dv-leader-priority conflicts with the members' own priorities: remove it"))

@@ -29,9 +29,8 @@ func CheckPriorities(priorities []int, members int) error {
 		return fmt.Errorf("%d priorities for %d members: list one for each member", n, members)
 	}
 	for _, p := range priorities {
-		if p < placement.MinPriority || p > placement.MaxPriority {
-			return fmt.Errorf("the priority %d is out of range: use %d to %d",
-				p, placement.MinPriority, placement.MaxPriority)
+		if err := placement.CheckPriority(p); err != nil {
+			return err
 		}
 	}
 	return nil

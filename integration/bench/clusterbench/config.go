@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/storm/presets"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Names under which the systems appear in results.
@@ -138,55 +139,46 @@ func (p *Programs) storage() string {
 }
 
 // validate returns an error for each binary that does not exist.
-func (p *Programs) validate() (errs configErrors) {
-	errs.binary("stock etcd", p.Stock)
-	errs.binary("etcd-dv", p.DV)
+func (p *Programs) validate() (errs errlist.List) {
+	checkBinary(&errs, "stock etcd", p.Stock)
+	checkBinary(&errs, "etcd-dv", p.DV)
 	return errs
 }
 
-// configErrors collects the errors in a configuration.
-type configErrors []error
-
-func (f *configErrors) add(is bool, format string, args ...any) {
-	if is {
-		*f = append(*f, fmt.Errorf(format, args...))
-	}
-}
-
-// playable adds an error unless real members can have a preset, or it is unknown.
-func (f *configErrors) playable(preset string, members int) {
+// checkPlayable adds an error unless real members can have a preset, or it is unknown.
+func checkPlayable(errs *errlist.List, preset string, members int) {
 	steps := presets.Named(preset).Timeline(members)
 	err := errors.Join(steps.Validate(members, maxTrial), nemesis.CheckPlayable(steps))
-	f.add(err != nil && members >= minMembers, "cannot inject %s: %w", preset, err)
+	errs.AddIf(err != nil && members >= minMembers, "cannot inject %s: %w", preset, err)
 }
 
-func (f *configErrors) trials(n int) {
-	f.add(n < 1, "invalid number of repetitions (%d trials): use 1 or more", n)
+func checkTrials(errs *errlist.List, n int) {
+	errs.AddIf(n < 1, "invalid number of repetitions (%d trials): use 1 or more", n)
 }
 
-func (f *configErrors) writers(n int) {
-	f.add(n < 1 || n > maxWriters, "cannot run %d writers: use 1 to %d", n, maxWriters)
+func checkWriters(errs *errlist.List, n int) {
+	errs.AddIf(n < 1 || n > maxWriters, "cannot run %d writers: use 1 to %d", n, maxWriters)
 }
 
-func (f *configErrors) binary(what, path string) {
+func checkBinary(errs *errlist.List, what, path string) {
 	_, err := os.Stat(path)
-	f.add(err != nil, "%s: %w: build the binary or specify its path", what, err)
+	errs.AddIf(err != nil, "%s: %w: build the binary or specify its path", what, err)
 }
 
-func (f *configErrors) pairs(n int) {
-	f.add(n < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", n)
+func checkPairs(errs *errlist.List, n int) {
+	errs.AddIf(n < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", n)
 }
 
-func (f *configErrors) turns(n int) {
-	f.add(n < 1, "invalid number of measurements per cluster (%d turns): use 1 or more", n)
+func checkTurns(errs *errlist.List, n int) {
+	errs.AddIf(n < 1, "invalid number of measurements per cluster (%d turns): use 1 or more", n)
 }
 
-func (f *configErrors) duration(d, least time.Duration) {
-	f.add(d < least, "invalid duration %v: must be at least %v", d, least)
+func checkDuration(errs *errlist.List, d, least time.Duration) {
+	errs.AddIf(d < least, "invalid duration %v: must be at least %v", d, least)
 }
 
-func (f *configErrors) positive(what string, d time.Duration) {
-	f.add(d <= 0, "invalid %s %v: must be positive", what, d)
+func checkPositiveDuration(errs *errlist.List, what string, d time.Duration) {
+	errs.AddIf(d <= 0, "invalid %s %v: must be positive", what, d)
 }
 
 // selectByName returns the elements of all that have the given names, or every element if names is

@@ -10,6 +10,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/task"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 const (
@@ -40,11 +41,11 @@ func ExistingCost(cfg CostConfig, shared bool) (ExistingBenchmark, error) {
 	}
 
 	rows, unknown := selectByName(CostRows(), cfg.Rows)
-	errs := configErrors(unknown)
-	errs.turns(cfg.Turns)
+	errs := errlist.List(unknown)
+	checkTurns(&errs, cfg.Turns)
 	for _, row := range rows {
 		isLocal := row.load.requests == 0 || row.load.watchers > 0 || row.group == splitPorts
-		errs.add(isLocal, "the row %v needs clusters that the tool starts: remove it from --rows", row)
+		errs.AddIf(isLocal, "the row %v needs clusters that the tool starts: remove it from --rows", row)
 	}
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)

@@ -51,10 +51,10 @@ func DefaultAttack() AttackConfig {
 // Validate reports all errors in the configuration.
 func (c AttackConfig) Validate() error {
 	errs := c.Programs.validate()
-	errs.writers(c.Writers)
-	errs.positive("attack duration", c.Duration)
-	errs.positive("interval", c.Every)
-	errs.trials(c.Trials)
+	checkWriters(&errs, c.Writers)
+	checkPositiveDuration(&errs, "attack duration", c.Duration)
+	checkPositiveDuration(&errs, "interval", c.Every)
+	checkTrials(&errs, c.Trials)
 	return errors.Join(errs...)
 }
 

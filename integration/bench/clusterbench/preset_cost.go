@@ -118,9 +118,9 @@ func DefaultCost() CostConfig { return CostConfig{Pairs: 3, Turns: 3} }
 // Validate reports all errors in the configuration.
 func (c CostConfig) Validate() error {
 	errs := c.Programs.validate()
-	errs.add(!inMemory(c.dir()), "the data directories would not be on a tmpfs: pass one with --dir")
-	errs.pairs(c.Pairs)
-	errs.turns(c.Turns)
+	errs.AddIf(!inMemory(c.dir()), "the data directories would not be on a tmpfs: pass one with --dir")
+	checkPairs(&errs, c.Pairs)
+	checkTurns(&errs, c.Turns)
 
 	_, unknown := selectByName(CostRows(), c.Rows)
 	return errors.Join(append(errs, unknown...)...)

@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
 	"github.com/raftdv/dv/integration/rig/task"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Values of DeliveryConfig.Networks.
@@ -76,24 +77,24 @@ func DefaultDelivery() DeliveryConfig {
 
 // Validate reports all errors in the configuration.
 func (c DeliveryConfig) Validate() error {
-	var errs configErrors
-	errs.binary("etcd-dv", c.DV)
+	var errs errlist.List
+	checkBinary(&errs, "etcd-dv", c.DV)
 	for _, n := range c.Members {
-		errs.add(n < minMembers, "%d members cannot tolerate a failure: use %d or more", n, minMembers)
+		errs.AddIf(n < minMembers, "%d members cannot tolerate a failure: use %d or more", n, minMembers)
 	}
 
 	all := DefaultDelivery()
 	for _, name := range c.Networks {
-		errs.add(!slices.Contains(all.Networks, name), "network %q is unknown: use any of %v", name, all.Networks)
+		errs.AddIf(!slices.Contains(all.Networks, name), "network %q is unknown: use any of %v", name, all.Networks)
 	}
 	for _, name := range c.Parts {
-		errs.add(!slices.Contains(all.Parts, name), "part %q is unknown: use any of %v", name, all.Parts)
+		errs.AddIf(!slices.Contains(all.Parts, name), "part %q is unknown: use any of %v", name, all.Parts)
 	}
 
-	errs.pairs(c.Pairs)
-	errs.turns(c.Turns)
-	errs.positive("duration", c.Duration)
-	errs.trials(c.Trials)
+	checkPairs(&errs, c.Pairs)
+	checkTurns(&errs, c.Turns)
+	checkPositiveDuration(&errs, "duration", c.Duration)
+	checkTrials(&errs, c.Trials)
 	return errors.Join(errs...)
 }
 

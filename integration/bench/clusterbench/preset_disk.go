@@ -72,21 +72,21 @@ func (c DiskConfig) Validate() error {
 	errs := c.Programs.validate()
 	switch c.Disk {
 	case DiskTmpfs:
-		errs.add(!inMemory(c.dir()), "the data directories would not be on a tmpfs: pass one with --dir")
+		errs.AddIf(!inMemory(c.dir()), "the data directories would not be on a tmpfs: pass one with --dir")
 	case DiskReal:
-		errs.add(c.Dir == "" || inMemory(c.Dir),
+		errs.AddIf(c.Dir == "" || inMemory(c.Dir),
 			"the data directories would not be on a real disk: pass a directory on one with --dir")
 	default:
 		_, err := slowdisk.ParseModel(c.Disk)
-		errs.add(err != nil, "the disk is neither %s nor %s: %w", DiskTmpfs, DiskReal, err)
+		errs.AddIf(err != nil, "the disk is neither %s nor %s: %w", DiskTmpfs, DiskReal, err)
 	}
-	errs.add(!c.emulated() && slices.Contains(c.Loads, loadSlowLeader),
+	errs.AddIf(!c.emulated() && slices.Contains(c.Loads, loadSlowLeader),
 		"the load %s cannot slow down the disk %q: use an emulated disk", loadSlowLeader, c.Disk)
 
-	errs.add(c.Conns < 0, "cannot use %d connections: use 1 or more, or 0 for one per client", c.Conns)
-	errs.turns(c.Turns)
-	errs.positive("duration", c.Duration)
-	errs.add(c.RTT < 0, "invalid round-trip time %v: must not be negative", c.RTT)
+	errs.AddIf(c.Conns < 0, "cannot use %d connections: use 1 or more, or 0 for one per client", c.Conns)
+	checkTurns(&errs, c.Turns)
+	checkPositiveDuration(&errs, "duration", c.Duration)
+	errs.AddIf(c.RTT < 0, "invalid round-trip time %v: must not be negative", c.RTT)
 
 	_, unknown := c.loads()
 	return errors.Join(append(errs, unknown...)...)

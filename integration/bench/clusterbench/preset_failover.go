@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/storm/presets"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // These are the default faults. Like all others, they are the names of presets.
@@ -95,36 +96,36 @@ func DefaultFailover() FailoverConfig {
 func (c FailoverConfig) Validate() error {
 	errs := append(c.Programs.validate(), c.validateTrials()...)
 	for _, n := range c.Members {
-		errs.add(n < minMembers, "%d members cannot tolerate a failure: use %d or more", n, minMembers)
+		errs.AddIf(n < minMembers, "%d members cannot tolerate a failure: use %d or more", n, minMembers)
 	}
 	for _, n := range c.Writers {
-		errs.writers(n)
+		checkWriters(&errs, n)
 	}
-	errs.add(c.RTT < 0 || c.RTT > maxRTT, "invalid round-trip time %v: must be between 0 and %v", c.RTT, maxRTT)
+	errs.AddIf(c.RTT < 0 || c.RTT > maxRTT, "invalid round-trip time %v: must be between 0 and %v", c.RTT, maxRTT)
 
-	errs.add(c.Request != "" && !slices.Contains(failoverRequests, c.Request),
+	errs.AddIf(c.Request != "" && !slices.Contains(failoverRequests, c.Request),
 		"request %q is unknown: use one of %v", c.Request, failoverRequests)
 	for _, name := range c.Faults {
-		errs.add(c.Request != "" && presets.Named(name).Name == presets.Named(Stall).Name,
+		errs.AddIf(c.Request != "" && presets.Named(name).Name == presets.Named(Stall).Name,
 			"a leader whose disk stalls can still answer a single client: select other faults than %s", name)
 		for _, members := range c.Members {
-			errs.playable(name, members)
+			checkPlayable(&errs, name, members)
 		}
 	}
-	errs.add(c.Idle < 0, "invalid idle time %v: must not be negative", c.Idle)
-	errs.add(c.Idle > 0 && c.Request == "", "a cluster with writers is never idle: select a request")
+	errs.AddIf(c.Idle < 0, "invalid idle time %v: must not be negative", c.Idle)
+	errs.AddIf(c.Idle > 0 && c.Request == "", "a cluster with writers is never idle: select a request")
 	return errors.Join(errs...)
 }
 
 // validateTrials checks the fields that also apply to an existing cluster.
-func (c FailoverConfig) validateTrials() (errs configErrors) {
+func (c FailoverConfig) validateTrials() (errs errlist.List) {
 	for _, f := range c.Faults {
 		_, err := presets.Lookup(f)
-		errs.add(err != nil, "%w", err)
+		errs.AddIf(err != nil, "%w", err)
 	}
-	errs.trials(c.Trials)
-	errs.add(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)
-	errs.positive("deadline", c.Deadline)
+	checkTrials(&errs, c.Trials)
+	errs.AddIf(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)
+	checkPositiveDuration(&errs, "deadline", c.Deadline)
 	return errs
 }
 

@@ -128,10 +128,10 @@ func (c LargeConfig) watchers() int   { return c.Keys / 100 }
 // Validate reports all errors in the configuration.
 func (c LargeConfig) Validate() error {
 	errs := c.Programs.validate()
-	errs.add(c.Keys < minLargeKeys || c.Keys%minLargeKeys != 0,
+	errs.AddIf(c.Keys < minLargeKeys || c.Keys%minLargeKeys != 0,
 		"cannot divide %d keys among the operations: use a positive multiple of %d", c.Keys, minLargeKeys)
-	errs.add(c.Burst < 1, "invalid size of a burst (%d puts): use 1 or more", c.Burst)
-	errs.turns(c.Turns)
+	errs.AddIf(c.Burst < 1, "invalid size of a burst (%d puts): use 1 or more", c.Burst)
+	checkTurns(&errs, c.Turns)
 
 	_, unknown := selectByName(LargeRows(), c.Rows)
 	return errors.Join(append(errs, unknown...)...)

@@ -88,17 +88,17 @@ func (c LatencyConfig) Validate() error {
 		_, err := parseZones(text)
 		errs = append(errs, err)
 	}
-	errs.add(c.Members < 2, "a cluster of %d members has no follower: use 2 or more", c.Members)
+	errs.AddIf(c.Members < 2, "a cluster of %d members has no follower: use 2 or more", c.Members)
 
 	places := []string{ClientsSpread, ClientsLeader, ClientsFollowers}
-	errs.add(!slices.Contains(places, c.Clients),
+	errs.AddIf(!slices.Contains(places, c.Clients),
 		"cannot place the clients at %q: use one of %s", c.Clients, strings.Join(places, ", "))
-	errs.add(c.Writes < 1 || c.Writes > maxRate, "cannot start %d writes per second: use 1 to %d", c.Writes, maxRate)
-	errs.add(c.Reads < 0 || c.Reads > maxRate, "cannot start %d reads per second: use 0 to %d", c.Reads, maxRate)
+	errs.AddIf(c.Writes < 1 || c.Writes > maxRate, "cannot start %d writes per second: use 1 to %d", c.Writes, maxRate)
+	errs.AddIf(c.Reads < 0 || c.Reads > maxRate, "cannot start %d reads per second: use 0 to %d", c.Reads, maxRate)
 
-	errs.pairs(c.Pairs)
-	errs.turns(c.Turns)
-	errs.positive("duration", c.Duration)
+	checkPairs(&errs, c.Pairs)
+	checkTurns(&errs, c.Turns)
+	checkPositiveDuration(&errs, "duration", c.Duration)
 	return errors.Join(errs...)
 }
 

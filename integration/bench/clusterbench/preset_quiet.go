@@ -50,10 +50,10 @@ func DefaultQuiet() QuietConfig {
 // Validate reports all errors in the configuration.
 func (c QuietConfig) Validate() error {
 	errs := c.Programs.validate()
-	errs.add(c.Members < 1, "cannot run %d members: use 1 or more", c.Members)
-	errs.writers(c.Writers)
-	errs.positive("duration", c.Duration)
-	errs.add(c.Throttle < 0 || c.Throttle > 100, "invalid CPU limit %d%%: use 1 to 100, or 0 for no limit", c.Throttle)
+	errs.AddIf(c.Members < 1, "cannot run %d members: use 1 or more", c.Members)
+	checkWriters(&errs, c.Writers)
+	checkPositiveDuration(&errs, "duration", c.Duration)
+	errs.AddIf(c.Throttle < 0 || c.Throttle > 100, "invalid CPU limit %d%%: use 1 to 100, or 0 for no limit", c.Throttle)
 	return errors.Join(errs...)
 }
 

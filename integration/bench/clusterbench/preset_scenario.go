@@ -86,15 +86,15 @@ func (c ScenarioConfig) Validate() error {
 	errs := c.Programs.validate()
 	for _, sc := range c.selected() {
 		_, err := presets.Lookup(cmp.Or(sc.Preset, sc.Name))
-		errs.add(err != nil, "%w", err)
-		errs.playable(sc.Name, sc.size())
+		errs.AddIf(err != nil, "%w", err)
+		checkPlayable(&errs, sc.Name, sc.size())
 	}
 
-	errs.duration(c.Duration, c.minDuration)
+	checkDuration(&errs, c.Duration, c.minDuration)
 	if c.emulated {
-		errs.pairs(c.Rounds)
+		checkPairs(&errs, c.Rounds)
 	} else {
-		errs.trials(c.Rounds)
+		checkTrials(&errs, c.Rounds)
 	}
 	return errors.Join(errs...)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/site"
 	"github.com/raftdv/dv/integration/rig/task"
 	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 const (
@@ -84,18 +85,18 @@ type TrialResult struct {
 // CheckSupported returns an error that names each fault, phase and size that real trials do not support.
 // It ignores Programs.
 func (c TrialConfig) CheckSupported() error {
-	errs := configErrors{nemesis.CheckPlayable(c.Timeline)}
-	errs.add(c.Members < 1 || c.Members > maxTrialMembers,
+	errs := errlist.List{nemesis.CheckPlayable(c.Timeline)}
+	errs.AddIf(c.Members < 1 || c.Members > maxTrialMembers,
 		"cannot run %d members as real processes: use 1 to %d", c.Members, maxTrialMembers)
-	errs.add(c.RTT < 0 || c.RTT > maxRTT, "cannot emulate a round-trip time of %v: use 0 to %v", c.RTT, maxRTT)
-	errs.add(c.Distances.Longest() > maxRTT,
+	errs.AddIf(c.RTT < 0 || c.RTT > maxRTT, "cannot emulate a round-trip time of %v: use 0 to %v", c.RTT, maxRTT)
+	errs.AddIf(c.Distances.Longest() > maxRTT,
 		"cannot emulate a distance of %v: use at most %v", c.Distances.Longest(), maxRTT)
-	errs.add(c.WarmUp+c.Duration > maxTrial,
+	errs.AddIf(c.WarmUp+c.Duration > maxTrial,
 		"cannot run real processes for %v after a warm-up of %v: use at most %v in total",
 		c.Duration, c.WarmUp, maxTrial)
 
-	errs.add(c.Rate < 1 || c.Rate > maxRate, "cannot start %d writes per second: use 1 to %d", c.Rate, maxRate)
-	errs.add(c.Size < 0 || c.Size > maxTrialValue,
+	errs.AddIf(c.Rate < 1 || c.Rate > maxRate, "cannot start %d writes per second: use 1 to %d", c.Rate, maxRate)
+	errs.AddIf(c.Size < 0 || c.Size > maxTrialValue,
 		"cannot write values of %d bytes: use 0 to %d", c.Size, maxTrialValue)
 	return errors.Join(errs...)
 }
@@ -104,10 +105,10 @@ func (c TrialConfig) CheckSupported() error {
 func (c TrialConfig) Validate() error {
 	errs := append(c.Programs.validate(), c.CheckSupported(), c.Timeline.Validate(c.Members, c.Duration))
 	errs = append(errs, c.Distances.Validate(c.Members), timeline.CheckFirstLeader(c.FirstLeader, c.Members))
-	errs.add(c.System != Stock && c.System != DV, "unknown system %q: use %s or %s", c.System, Stock, DV)
-	errs.add(c.Loss < 0 || c.Loss >= 1, "invalid loss %v: use a probability below 1", c.Loss)
-	errs.add(c.WarmUp < 0, "invalid warm-up %v: must not be negative", c.WarmUp)
-	errs.positive("duration", c.Duration)
+	errs.AddIf(c.System != Stock && c.System != DV, "unknown system %q: use %s or %s", c.System, Stock, DV)
+	errs.AddIf(c.Loss < 0 || c.Loss >= 1, "invalid loss %v: use a probability below 1", c.Loss)
+	errs.AddIf(c.WarmUp < 0, "invalid warm-up %v: must not be negative", c.WarmUp)
+	checkPositiveDuration(&errs, "duration", c.Duration)
 	return errors.Join(errs...)
 }
 

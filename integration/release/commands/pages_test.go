@@ -17,6 +17,7 @@ const root = "../../.."
 // A command that appears on several pages runs only with the first,
 // so pages on which one command uses the output of another must come first.
 var pages = []string{
+	"docs/contributing/formats.md",
 	"docs/tutorials/experiment.md",
 	"docs/research/scenarios.md",
 	"docs/research/simulator.md",

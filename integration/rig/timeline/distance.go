@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // A Distance is the round-trip time between the members of two sites. Unlike the fault Delay, it is a
@@ -27,10 +29,10 @@ type Distances []Distance
 func (ds Distances) Validate(members int) error {
 	isUnknown := func(member int) bool { return member < 0 || member >= members }
 
-	var p problems
+	var p errlist.List
 	for _, d := range ds {
-		p.add(d.RTT <= 0, "%v: use a positive time", d)
-		p.add(slices.ContainsFunc(slices.Concat(d.A, d.B), isUnknown), "%v: use only m1 to m%d", d, members)
+		p.AddIf(d.RTT <= 0, "%v: use a positive time", d)
+		p.AddIf(slices.ContainsFunc(slices.Concat(d.A, d.B), isUnknown), "%v: use only m1 to m%d", d, members)
 	}
 	return errors.Join(p...)
 }

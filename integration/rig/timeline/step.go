@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 const (
@@ -99,18 +101,18 @@ func (s Step) Validate(members int, duration time.Duration) error {
 		return fmt.Errorf("unknown fault %q: use any of %s", s.Fault, join(Faults()))
 	}
 
-	var p problems
+	var p errlist.List
 	s.checkTarget(&p, members)
 	s.checkTimes(&p, duration)
 	s.checkParameters(&p)
 	return errors.Join(p...)
 }
 
-func (s Step) checkParameters(p *problems) {
+func (s Step) checkParameters(p *errlist.List) {
 	check := func(key string, isSet, isValid bool, want string) {
 		takes := s.Fault.definition().key == key
-		p.add(isSet && !takes, "the fault %s has no %s: remove that key", s.Fault, key)
-		p.add(takes && !isValid, "the fault %s needs %s", s.Fault, want)
+		p.AddIf(isSet && !takes, "the fault %s has no %s: remove that key", s.Fault, key)
+		p.AddIf(takes && !isValid, "the fault %s needs %s", s.Fault, want)
 	}
 	check("delay", s.Delay != 0, s.Delay > 0, "a delay, like delay: 50ms")
 	check("loss", s.Loss != 0, s.Loss > 0 && s.Loss < 1, "a probability below 1, like loss: 0.1")
@@ -123,24 +125,24 @@ func (s Step) checkParameters(p *problems) {
 	}
 
 	fitsDelay := s.Fault == Delay && s.Jitter > 0 && s.Jitter <= s.Delay
-	p.add(s.Jitter != 0 && !fitsDelay, "only the fault delay has a jitter, of at most its delay: change that key")
+	p.AddIf(s.Jitter != 0 && !fitsDelay, "only the fault delay has a jitter, of at most its delay: change that key")
 }
 
-func (s Step) checkTarget(p *problems, members int) {
+func (s Step) checkTarget(p *errlist.List, members int) {
 	if err := s.Target.validate(members); err != nil {
 		*p = append(*p, err)
 		return
 	}
 
 	isLinks := s.Target.parse().to != nil
-	p.add(isLinks && s.Fault.resource() != links, "the fault %s acts on members: use cut, delay or loss for links", s.Fault)
-	p.add(!s.canStrike(members), "%s would affect nothing in a cluster of %d: change the target", s.Name(), members)
+	p.AddIf(isLinks && s.Fault.resource() != links, "the fault %s acts on members: use cut, delay or loss for links", s.Fault)
+	p.AddIf(!s.canStrike(members), "%s would affect nothing in a cluster of %d: change the target", s.Name(), members)
 	needsAll := s.Fault == AlignTimers || s.Fault == Ring
-	p.add(needsAll && s.Target != All, "the fault %s needs the target all", s.Fault)
+	p.AddIf(needsAll && s.Target != All, "the fault %s needs the target all", s.Fault)
 
 	if s.Phase != "" {
-		p.add(!slices.Contains(Phases(), s.Phase), "unknown phase %q: use any of %s", s.Phase, join(Phases()))
-		p.add(!s.Target.HasNominee(), "only the target nominee has a phase: remove that key")
+		p.AddIf(!slices.Contains(Phases(), s.Phase), "unknown phase %q: use any of %s", s.Phase, join(Phases()))
+		p.AddIf(!s.Target.HasNominee(), "only the target nominee has a phase: remove that key")
 	}
 }
 
@@ -173,26 +175,26 @@ func (s Step) canStrike(members int) bool {
 	return false
 }
 
-func (s Step) checkTimes(p *problems, duration time.Duration) {
-	p.add(min(s.At, s.For, s.Vary, s.Every) < 0 || s.Count < 0, "times and counts must not be negative")
-	p.add(s.At >= duration, "the fault begins at %v, but the scenario ends at %v: raise its duration", s.At, duration)
+func (s Step) checkTimes(p *errlist.List, duration time.Duration) {
+	p.AddIf(min(s.At, s.For, s.Vary, s.Every) < 0 || s.Count < 0, "times and counts must not be negative")
+	p.AddIf(s.At >= duration, "the fault begins at %v, but the scenario ends at %v: raise its duration", s.At, duration)
 
 	isEvent := s.Fault.resource() == raft
-	p.add(isEvent && s.For != 0, "the fault %s has no duration: remove the key for", s.Fault)
-	p.add(s.Fault == Hold && s.For == 0, "the fault hold needs a duration, like for: 300ms")
-	p.add(s.Vary > 0 && s.Vary >= s.For, "the duration varies by %v, so the key for must exceed that", s.Vary)
+	p.AddIf(isEvent && s.For != 0, "the fault %s has no duration: remove the key for", s.Fault)
+	p.AddIf(s.Fault == Hold && s.For == 0, "the fault hold needs a duration, like for: 300ms")
+	p.AddIf(s.Vary > 0 && s.Vary >= s.For, "the duration varies by %v, so the key for must exceed that", s.Vary)
 
 	if s.Every == 0 {
-		p.add(s.Count > 1 && !s.Target.HasNominee(), "a count of %d needs a period, like every: 2s", s.Count)
+		p.AddIf(s.Count > 1 && !s.Target.HasNominee(), "a count of %d needs a period, like every: 2s", s.Count)
 		return
 	}
 
-	p.add(s.Every < MinEvery, "the period of %v is too short: use at least %v", s.Every, MinEvery)
-	p.add(s.Target.HasNominee(), "the target nominee has no period: use count to strike several nominees")
-	p.add(s.For == 0 && !isEvent, "a repeated fault needs a duration, like for: 80ms")
+	p.AddIf(s.Every < MinEvery, "the period of %v is too short: use at least %v", s.Every, MinEvery)
+	p.AddIf(s.Target.HasNominee(), "the target nominee has no period: use count to strike several nominees")
+	p.AddIf(s.For == 0 && !isEvent, "a repeated fault needs a duration, like for: 80ms")
 
 	longest := s.For + s.Vary
-	p.add(longest > s.Every, "the fault lasts %v, which exceeds its period of %v: shorten it", longest, s.Every)
+	p.AddIf(longest > s.Every, "the fault lasts %v, which exceeds its period of %v: shorten it", longest, s.Every)
 }
 
 // injections returns how often the step is due in a timeline of the given duration.
@@ -206,15 +208,6 @@ func (s Step) injections(duration time.Duration) int {
 		return fitting
 	}
 	return min(s.Count, fitting)
-}
-
-// problems collects validation errors.
-type problems []error
-
-func (p *problems) add(wrong bool, format string, args ...any) {
-	if wrong {
-		*p = append(*p, fmt.Errorf(format, args...))
-	}
 }
 
 func join[T ~string](names []T) string {

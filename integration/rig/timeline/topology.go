@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 var siteName = regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
@@ -109,13 +111,13 @@ func (t *Topology) CheckComplete() error {
 		return nil
 	}
 
-	var p problems
+	var p errlist.List
 	for member := range t.Members {
-		p.add(!t.hasSite(member), "%s has no site: add it to one", MemberName(member))
+		p.AddIf(!t.hasSite(member), "%s has no site: add it to one", MemberName(member))
 	}
 	for i, a := range t.sites {
 		for _, b := range t.sites[i+1:] {
-			p.add(!t.hasDistance(a, b), "%s<->%s has no round-trip time: list it under distances", a.name, b.name)
+			p.AddIf(!t.hasDistance(a, b), "%s<->%s has no round-trip time: list it under distances", a.name, b.name)
 		}
 	}
 	return errors.Join(p...)

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"time"
 )
@@ -69,4 +70,12 @@ func (r Rank) ClearlyBetter(o Rank) bool {
 // ClearlyShorter reports whether clients would notice that the distance d is shorter than o.
 func ClearlyShorter(d, o time.Duration) bool {
 	return o >= clearFactor*d && o >= d+clearMargin
+}
+
+// CheckPriority returns an error unless p is a valid priority.
+func CheckPriority(p int) error {
+	if p < MinPriority || p > MaxPriority {
+		return fmt.Errorf("the priority %d is out of range: use %d to %d", p, MinPriority, MaxPriority)
+	}
+	return nil
 }
