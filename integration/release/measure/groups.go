@@ -59,7 +59,7 @@ var everything = scope{
 	{
 		name:  "simulated",
 		steps: []string{"storm", "nominees", "loss", "distance", "far-voter", "placement"},
-		pages: map[string][]string{performancePage: {"storm", "rounds", "loss"}},
+		pages: map[string][]string{performancePage: {"storm", "rounds"}, electionsPage: {"loss"}},
 		plots: map[string]string{
 			roundsPlot:    "storm",
 			lossPlot:      "loss",

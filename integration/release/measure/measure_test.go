@@ -75,7 +75,7 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 		if err := everything.publish(testCommit); err != nil {
 			t.Fatal(err)
 		}
-		if got := read(t, "README.md") + read(t, performancePage) + read(t, libraryPage); got != want {
+		if got := read(t, "README.md") + read(t, performancePage) + read(t, electionsPage) + read(t, libraryPage); got != want {
 			t.Errorf("the pages differ from testdata/pages.golden:\n%s", got)
 		}
 	}

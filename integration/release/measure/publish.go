@@ -17,6 +17,7 @@ const (
 	endMarker    = "<!-- /measure -->"
 
 	performancePage = "docs/operators/performance.md"
+	electionsPage   = "docs/research/elections.md"
 	libraryPage     = "docs/library/README.md"
 
 	failoverPlot  = "docs/images/failover.svg"

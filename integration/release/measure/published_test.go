@@ -53,7 +53,7 @@ func tabulatedRounds(t *testing.T, page string) map[string]int {
 
 func TestPublishedTableAndPlotOfLossAgree(t *testing.T) {
 	t.Chdir("../../..")
-	table := tabulatedRounds(t, read(t, performancePage))
+	table := tabulatedRounds(t, read(t, electionsPage))
 	svg := read(t, lossPlot)
 
 	if plot := plottedRounds(svg); len(plot) == 0 || !maps.Equal(table, plot) {
