@@ -58,10 +58,10 @@ func rank(p ibv.Port, g ibv.GID, cfg *Config) (r int) {
 // noMatch returns the error for ports of which none matches cfg.
 func noMatch(ports []ibv.Port, cfg *Config) error {
 	var have []string
-	var unsupported string
+	var unsupported strings.Builder
 	for _, p := range ports {
 		if p.Transport != ibv.TransportIB {
-			unsupported += fmt.Sprintf("; %s:%d uses %s, which is not supported: switch it to RoCE v2 if you can",
+			fmt.Fprintf(&unsupported, "; %s:%d uses %s, which is not supported: switch it to RoCE v2 if you can",
 				p.Device, p.Number, p.Transport)
 			continue
 		}
@@ -71,8 +71,8 @@ func noMatch(ports []ibv.Port, cfg *Config) error {
 	}
 
 	if len(have) == 0 {
-		return errors.New("this machine has no RDMA device that this process can use" + unsupported)
+		return errors.New("this machine has no RDMA device that this process can use" + unsupported.String())
 	}
 	return fmt.Errorf("no RDMA device %q with gid %q: available are %s%s",
-		cfg.Name, cfg.GID, strings.Join(have, ", "), unsupported)
+		cfg.Name, cfg.GID, strings.Join(have, ", "), &unsupported)
 }

@@ -18,8 +18,9 @@ const (
 	kindSuspicion survey.Kind = "suspicion"
 	// kindGap is the kind of a time during which nothing was observed.
 	kindGap survey.Kind = "gap"
-	gapText             = "the cluster was not observed"
 )
+
+const gapText = "the cluster was not observed"
 
 // A note describes a current or past problem or event.
 type note struct {
