@@ -227,8 +227,8 @@ func (r *healthReporter) describeMember(member *health.Member) status.MemberHeal
 	}
 
 	// Plain raft sends nothing from one follower to another.
-	mayBePlain := r.cfg.SendByProgram != nil && !member.Measured
-	if member.Unreachable && mayBePlain && r.driver.engine.Arbiter().TrustedLeader() != r.self() {
+	mayBePlain := member.Unreachable && !member.Measured && r.cfg.SendByProgram != nil
+	if mayBePlain && r.driver.engine.Arbiter().TrustedLeader() != r.self() {
 		return m
 	}
 
