@@ -36,6 +36,9 @@ var (
 	errorLine  = regexp.MustCompile(`(?m)^\s+\S+_test\.go:\d+: .*$`)
 )
 
+// markers removes the control characters with which the testing package marks its own lines, and errors.
+var markers = strings.NewReplacer("\x16", "", "\x0f", "", "\x0e", "")
+
 // readOutput finds the results of a test and its subtests.
 func readOutput(text []byte, name string) tally {
 	var t tally
@@ -68,6 +71,7 @@ const problemBytes = 200
 // problem returns the first crash message, or else the first failed assertion, or else the last
 // line that the test logged.
 func problem(text []byte) string {
+	text = []byte(markers.Replace(string(text)))
 	line := crashLine.Find(text)
 	if m := assertLine.FindSubmatch(text); line == nil && m != nil {
 		line = m[1]
@@ -75,7 +79,7 @@ func problem(text []byte) string {
 	if all := errorLine.FindAll(text, -1); line == nil && len(all) > 0 {
 		line = all[len(all)-1]
 	}
-	words := strings.Join(strings.Fields(strings.Trim(string(line), "\x16")), " ")
+	words := strings.Join(strings.Fields(string(line)), " ")
 	return words[:min(len(words), problemBytes)]
 }
 
