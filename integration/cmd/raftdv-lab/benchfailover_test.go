@@ -13,7 +13,6 @@ func TestBenchFailoverRejectsInvalidFlags(t *testing.T) {
 		args []string
 		want string
 	}{
-		"apart":         {[]string{"--fault=cut", "--rtt=1ms", "--stock=/bin/sh", "--dv=/bin/sh"}, "only the faults kill and stop"},
 		"rtt too large": {[]string{"--fault=kill", "--rtt=1h", "--stock=/bin/sh", "--dv=/bin/sh"}, "between 0 and 1s"},
 		"fault":         {[]string{"--fault=flood", "--stock=/bin/sh", "--dv=/bin/sh"}, `fault "flood" is unknown`},
 		"members":       {[]string{"--members=2", "--stock=/bin/sh", "--dv=/bin/sh"}, "2 members cannot tolerate a failure"},

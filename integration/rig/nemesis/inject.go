@@ -76,6 +76,9 @@ func (s *Scene) Inject(ctx context.Context, steps timeline.Timeline, order []int
 				clear(pending)
 				struck <- e.Err
 			}
+			if e.Err != nil {
+				<-playing.Done() // Healing would hide a crash before the caller has looked.
+			}
 		}
 	}
 
