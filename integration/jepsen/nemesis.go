@@ -62,6 +62,8 @@ const (
 	brief
 	// timed marks a fault whose timing a user's commands could not keep.
 	timed
+	// rejoins marks a fault under which a restarted member must restore the quorum.
+	rejoins
 )
 
 // faultKinds holds the faults of the nemeses. They are explained in docs/research/jepsen.md.
@@ -100,7 +102,7 @@ var faultKinds = []faultKind{
 	kindOf("defragment follower", 0),
 	kindOf("restore snapshot", runsFirst),
 	kindOf("restore directory", 0),
-	kindOf("restart peer-down", timed),
+	kindOf("restart peer-down", timed|rejoins),
 }
 
 // A disturber injects the faults of a test into a local or an existing cluster, and records them.
@@ -112,6 +114,8 @@ type disturber struct {
 	leader func(context.Context) (host int, term uint64, err error)
 	// inspect is called before a fault can hide the crash of a member.
 	inspect func()
+	// read performs a linearizable read through a host. Only faults with the trait rejoins need it.
+	read func(ctx context.Context, host int) error
 }
 
 // inject injects the fault with the given number, which starts at 1, and heals it. It reports whether both have
@@ -128,6 +132,9 @@ func (d *disturber) inject(ctx context.Context, f *Fault, number int) bool {
 		injection, err = d.scene.Inject(ctx, f.kind().Timeline(d.test.Members), f.order(leader), seed)
 		v.Term = term
 		v.Observed = injection.Observed
+		if err == nil && f.kind().traits&rejoins != 0 {
+			err = retry(ctx, recoverTimeout, func(ctx context.Context) error { return d.read(ctx, leader) })
+		}
 		return err
 	})
 	if started {

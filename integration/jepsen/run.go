@@ -88,6 +88,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 		scene:    nemesis.NewScene(r.Site),
 		leader:   r.leader,
 		inspect:  r.recordCrashes,
+		read:     r.readFrom,
 	}
 	defer r.faults.scene.Close()
 	if err := r.warmUp(ctx); err != nil {
@@ -262,14 +263,20 @@ func (r *recorder) recordValue(name string, value history.Value, do func(*histor
 }
 
 // readFromAll performs a linearizable read through every member.
-func (r *run) readFromAll(ctx context.Context) error {
-	for i, c := range r.clients() {
-		if c.Client == nil {
-			return fmt.Errorf("host %d has no running etcd member to read from", i+1)
-		}
-		if _, err := c.Get(ctx, "nemesis"); err != nil {
-			return fmt.Errorf("read through %s: %w", c.Member, err)
-		}
+func (r *run) readFromAll(ctx context.Context) (err error) {
+	for host := 0; host < len(r.clients()) && err == nil; host++ {
+		err = r.readFrom(ctx, host)
+	}
+	return err
+}
+
+func (r *run) readFrom(ctx context.Context, host int) error {
+	c := r.clients()[host]
+	if c.Client == nil {
+		return fmt.Errorf("host %d has no running etcd member to read from", host+1)
+	}
+	if _, err := c.Get(ctx, "nemesis"); err != nil {
+		return fmt.Errorf("read through %s: %w", c.Member, err)
 	}
 	return nil
 }

@@ -120,8 +120,11 @@ func (c FailoverConfig) Validate() error {
 // validateTrials checks the fields that also apply to an existing cluster.
 func (c FailoverConfig) validateTrials() (errs errlist.List) {
 	for _, f := range c.Faults {
-		_, err := presets.Lookup(f)
+		preset, err := presets.Lookup(f)
+		steps := preset.Timeline(minMembers)
+		endsLeader := len(steps) == 1 && steps[0].Target == timeline.Leader && steps[0].For == 0
 		errs.AddIf(err != nil, "%w", err)
+		errs.AddIf(err == nil && !endsLeader, "%s is no lasting fault of only the leader: use one like %v", f, Faults())
 	}
 	checkTrials(&errs, c.Trials)
 	errs.AddIf(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)

@@ -121,6 +121,9 @@ func (sc Scenario) What() string {
 	if sc.Value > 0 {
 		what += fmt.Sprintf(" Values have %d kB.", sc.Value/1000)
 	}
+	if sc.Through != "" {
+		what += " Clients use the " + sc.Through + "."
+	}
 	if sc.Missed > 0 {
 		what += fmt.Sprintf(" A follower has missed %d MB.", sc.Missed/1e6)
 	}

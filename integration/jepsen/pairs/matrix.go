@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/raftdv/dv/integration/jepsen"
+	"github.com/raftdv/dv/integration/jepsen/workload"
 )
 
 const (
@@ -165,10 +166,13 @@ func (m *Matrix) result(ctx context.Context, o *Outcome, transport string, round
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, runTimeout)
+	running, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
-	if err := jepsen.Run(ctx, dir, m.Inside, io.Discard); err != nil {
-		return nil, err
+	if err := jepsen.Run(running, dir, m.Inside, io.Discard); err != nil {
+		// One cluster that does not start costs a round, and not the whole matrix.
+		result.Checkers = []workload.Result{{Checker: "nemesis"}}
+		result.Checkers[0].MarkUnknown("%v", err)
+		return result, ctx.Err()
 	}
 	checked, err := jepsen.Check(ctx, dir, limits)
 	if err := errors.Join(err, t.CheckBinaries(), jepsen.ReadJSON(filepath.Join(dir, jepsen.PairFile), result)); err != nil {

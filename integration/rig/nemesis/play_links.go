@@ -113,6 +113,9 @@ func (d *driver) changeLinks(ctx context.Context, actions []timeline.Action) {
 		}
 		d.applyLinks(ctx, actions)
 	})
+	if d.Scene.control != nil && d.Duration == untilHealed {
+		<-changed // The changes that become due meanwhile are then made at once, instead of forming a backlog.
+	}
 }
 
 func (d *driver) applyLinks(ctx context.Context, actions []timeline.Action) {
