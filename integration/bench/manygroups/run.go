@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/integration/bench/hostproc"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // The values of Config.Rows.
@@ -62,25 +63,16 @@ func Default() Config {
 
 // Validate returns an error that lists every invalid setting.
 func (c *Config) Validate() error {
-	var errs []error
+	var errs errlist.List
 	known := Default().Rows
 	for _, row := range c.Rows {
-		if !slices.Contains(known, row) {
-			errs = append(errs, fmt.Errorf("row %q is unknown: use any of %s", row, strings.Join(known, ", ")))
-		}
+		errs.AddIf(!slices.Contains(known, row), "row %q is unknown: use any of %s", row, strings.Join(known, ", "))
 	}
-	if min(c.Groups, c.IdleGroups, c.BusyGroups) < hosts {
-		errs = append(errs, fmt.Errorf("too few groups: use %d or more", hosts))
-	}
-	if min(c.Clients, c.Trials, c.IdleTrials) < 1 {
-		errs = append(errs, errors.New("invalid number of clients or trials: use 1 or more"))
-	}
-	if c.Size < keySize || c.Size > maxSize {
-		errs = append(errs, fmt.Errorf("invalid entry size of %d bytes: use %d to %d", c.Size, keySize, maxSize))
-	}
-	if c.Duration <= 0 {
-		errs = append(errs, fmt.Errorf("the duration %v is invalid: it must be positive", c.Duration))
-	}
+	errs.AddIf(min(c.Groups, c.IdleGroups, c.BusyGroups) < hosts, "too few groups: use %d or more", hosts)
+	errs.AddIf(min(c.Clients, c.Trials, c.IdleTrials) < 1, "invalid number of clients or trials: use 1 or more")
+	errs.AddIf(c.Size < keySize || c.Size > maxSize,
+		"invalid entry size of %d bytes: use %d to %d", c.Size, keySize, maxSize)
+	errs.AddIf(c.Duration <= 0, "the duration %v is invalid: it must be positive", c.Duration)
 	return errors.Join(errs...)
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/integration/bench/hostproc"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -67,21 +68,16 @@ func Default() Config {
 
 // Validate returns an error that lists every invalid setting.
 func (c *Config) Validate() error {
-	var errs []error
+	var errs errlist.List
 	for _, row := range c.Rows {
-		if !slices.Contains(Default().Rows, row) {
-			errs = append(errs, fmt.Errorf("row %q is unknown: use any of %s", row, strings.Join(Default().Rows, ", ")))
-		}
+		errs.AddIf(!slices.Contains(Default().Rows, row),
+			"row %q is unknown: use any of %s", row, strings.Join(Default().Rows, ", "))
 	}
-	if meshFabrics[c.Fabric] == "" {
-		errs = append(errs, fmt.Errorf("fabric %q is unknown: use tcp or udp", c.Fabric))
-	}
-	if c.Receivers < 2 || c.Receivers >= ordered.MaxMembers {
-		errs = append(errs, fmt.Errorf("%d receivers are invalid: use 2 to %d", c.Receivers, ordered.MaxMembers-1))
-	}
-	if min(c.MessageMiB, c.RateMbit, c.StateMiB, c.Batches, c.Trials) < 1 {
-		errs = append(errs, errors.New("invalid size, rate, or number of batches or trials: use 1 or more"))
-	}
+	errs.AddIf(meshFabrics[c.Fabric] == "", "fabric %q is unknown: use tcp or udp", c.Fabric)
+	errs.AddIf(c.Receivers < 2 || c.Receivers >= ordered.MaxMembers,
+		"%d receivers are invalid: use 2 to %d", c.Receivers, ordered.MaxMembers-1)
+	errs.AddIf(min(c.MessageMiB, c.RateMbit, c.StateMiB, c.Batches, c.Trials) < 1,
+		"invalid size, rate, or number of batches or trials: use 1 or more")
 	return errors.Join(errs...)
 }
 
@@ -131,13 +127,11 @@ const (
 // Check returns an error if a result of Run misses a goal. A ratio misses its goal if its whole
 // confidence interval does.
 func Check(r measure.Result) error {
-	var errs []error
+	var errs errlist.List
 	want := func(ok bool, metric, goal string) {
-		if !ok {
-			errs = append(errs, fmt.Errorf("%s: %s is %s for %s and %s for %s, want %s",
-				r.Name, metric, measure.Format(r.Ours[metric]), r.Systems[0], measure.Format(r.Base[metric]),
-				r.Systems[1], goal))
-		}
+		errs.AddIf(!ok, "%s: %s is %s for %s and %s for %s, want %s",
+			r.Name, metric, measure.Format(r.Ours[metric]), r.Systems[0], measure.Format(r.Base[metric]),
+			r.Systems[1], goal)
 	}
 	worst := func(metric string) float64 { return max(r.Ours[metric], r.Base[metric]) }
 	switch r.Setting["row"] {

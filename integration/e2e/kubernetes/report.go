@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 const (
@@ -72,19 +74,12 @@ func (t *tally) check(r role) error {
 	if r == direct || r == stranded {
 		return nil // these API servers have lost their only etcd member, which no peer transport can make up for
 	}
-	var errs []error
-	if t.requests == 0 {
-		errs = append(errs, errors.New("no request was sent to the API server"))
-	}
-	if t.lostLeases > 0 {
-		errs = append(errs, fmt.Errorf("%d controller managers lost their lease", t.lostLeases))
-	}
-	if t.unrecovered > 0 {
-		errs = append(errs, fmt.Errorf("the API server did not recover during %d of the injected faults", t.unrecovered))
-	}
-	if r == survivor && t.failed > 0 {
-		errs = append(errs, fmt.Errorf("%d of %d requests failed, the first with: %w", t.failed, t.requests, t.firstError))
-	}
+	var errs errlist.List
+	errs.AddIf(t.requests == 0, "no request was sent to the API server")
+	errs.AddIf(t.lostLeases > 0, "%d controller managers lost their lease", t.lostLeases)
+	errs.AddIf(t.unrecovered > 0, "the API server did not recover during %d of the injected faults", t.unrecovered)
+	errs.AddIf(r == survivor && t.failed > 0,
+		"%d of %d requests failed, the first with: %w", t.failed, t.requests, t.firstError)
 	if limit, ok := map[role]time.Duration{survivor: slowRequest, balanced: slowBalancer}[r]; ok && t.slowest > limit {
 		errs = append(errs, fmt.Errorf("the slowest request took %v, more than %v", t.slowest, limit))
 	}

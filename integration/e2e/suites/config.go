@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 const (
@@ -174,12 +176,11 @@ func parseSuites(text, preset string) ([]string, error) {
 	if preset != "" {
 		return presetSuites(text, preset)
 	}
-	var errs []error
+	var errs errlist.List
 	asked := strings.Split(text, ",")
 	for _, name := range asked {
-		if text != "" && name != "all" && suiteByName(name) == nil {
-			errs = append(errs, fmt.Errorf("--suite: unknown suite %q: see --help", name))
-		}
+		errs.AddIf(text != "" && name != "all" && suiteByName(name) == nil,
+			"--suite: unknown suite %q: see --help", name)
 	}
 	var names []string
 	for _, s := range catalog {
@@ -207,19 +208,11 @@ func presetSuites(text, preset string) ([]string, error) {
 }
 
 func (c *config) bounds() error {
-	var errs []error
-	if c.jobs < 1 || c.jobs > maxJobs {
-		errs = append(errs, fmt.Errorf("invalid --jobs=%d: use 1 to %d", c.jobs, maxJobs))
-	}
-	if c.reruns < 1 {
-		errs = append(errs, fmt.Errorf("invalid --reruns=%d: use 1 or more", c.reruns))
-	}
-	if c.runs < 1 {
-		errs = append(errs, fmt.Errorf("invalid --runs=%d: use 1 or more", c.runs))
-	}
-	if c.testTimeout < 0 || c.limit < 0 {
-		errs = append(errs, errors.New("--test-timeout and --limit cannot be negative"))
-	}
+	var errs errlist.List
+	errs.AddIf(c.jobs < 1 || c.jobs > maxJobs, "invalid --jobs=%d: use 1 to %d", c.jobs, maxJobs)
+	errs.AddIf(c.reruns < 1, "invalid --reruns=%d: use 1 or more", c.reruns)
+	errs.AddIf(c.runs < 1, "invalid --runs=%d: use 1 or more", c.runs)
+	errs.AddIf(c.testTimeout < 0 || c.limit < 0, "--test-timeout and --limit cannot be negative")
 	return errors.Join(errs...)
 }
 

@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 // Defaults of a Config.
@@ -63,19 +65,12 @@ type Config struct {
 }
 
 func (c *Config) complete() error {
-	var errs []error
-	if c.Program == "" {
-		errs = append(errs, errors.New("Config.Program is required"))
-	}
-	if c.Hosts < 0 || c.Hosts > maxHosts {
-		errs = append(errs, fmt.Errorf("invalid Config.Hosts %d: use 1 to %d", c.Hosts, maxHosts))
-	}
-	if c.CPUs < 0 || c.Memory < 0 {
-		errs = append(errs, errors.New("Config.CPUs and Config.Memory cannot be negative"))
-	}
-	if c.Counted && c.CPUs > 1 {
-		errs = append(errs, errors.New("Config.CPUs must be 1 if the guest's clock is derived from the instruction count (Config.Counted)"))
-	}
+	var errs errlist.List
+	errs.AddIf(c.Program == "", "Config.Program is required")
+	errs.AddIf(c.Hosts < 0 || c.Hosts > maxHosts, "invalid Config.Hosts %d: use 1 to %d", c.Hosts, maxHosts)
+	errs.AddIf(c.CPUs < 0 || c.Memory < 0, "Config.CPUs and Config.Memory cannot be negative")
+	errs.AddIf(c.Counted && c.CPUs > 1,
+		"Config.CPUs must be 1 if the guest's clock is derived from the instruction count (Config.Counted)")
 	if c.Server != nil {
 		errs = append(errs, c.Server.validate())
 	}
