@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -173,6 +174,19 @@ func TestWrongOrCrashingBinaryPreventsValidVerdict(t *testing.T) {
 	}
 	if out := u.jepsen(255, "--dv /bin/false"); !strings.Contains(out, "is not ready") {
 		t.Error(out)
+	}
+}
+
+// While its peer is dead, the restarted follower is needed for every read, however long it takes to start.
+func TestRestartNemesisWaitsForTheFollowerToRestoreTheQuorum(t *testing.T) {
+	const lastRestart, startTime = 4 * time.Second, 3 * time.Second
+	u := newUser(t)
+	u.needsNamespaces()
+	u.script("slow", "[ ! -d $4/member ] || sleep 3\nexec "+u.dir+`/etcd-dv "$@"`)
+	u.jepsen(0, "--dv slow --nemesis restart --workload register --rate 50 --nemesis-interval 0.5 --time-limit 1")
+
+	if f := u.entries()[0].Results.Faults[0]; f.Healed-f.Begin < lastRestart+startTime {
+		t.Errorf("the fault was healed after %v, before the follower had returned", f.Healed-f.Begin)
 	}
 }
 

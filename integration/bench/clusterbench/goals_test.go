@@ -72,6 +72,7 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 	}{
 		"kept":                       {after(Kill, 1, n{"p50_ms": 14, "p99_ms": 49, "max_ms": 60}), ""},
 		"p50":                        {after(Kill, 1, n{"p50_ms": 16, "p99_ms": 49}), "p50_ms is 16, want at most 15"},
+		"another name":               {after("pause", 1, n{"not_within": 1}), "not_within is 1"},
 		"p99":                        {after(Stop, 1, n{"p50_ms": 16, "p99_ms": 121}), "p99_ms is 121"},
 		"stall":                      {after(Stall, 1, n{"p50_ms": 900, "p99_ms": 1100, "max_ms": 1199}), ""},
 		"slow recovery from a stall": {after(Stall, 1, n{"max_ms": 1201}), "max_ms is 1201"},

@@ -15,6 +15,7 @@ func TestBenchFailoverRejectsInvalidFlags(t *testing.T) {
 	}{
 		"rtt too large": {[]string{"--fault=kill", "--rtt=1h", "--stock=/bin/sh", "--dv=/bin/sh"}, "between 0 and 1s"},
 		"fault":         {[]string{"--fault=flood", "--stock=/bin/sh", "--dv=/bin/sh"}, `fault "flood" is unknown`},
+		"majority":      {[]string{"--fault=pause-majority", "--stock=/bin/sh", "--dv=/bin/sh"}, "no lasting fault of only the leader"},
 		"members":       {[]string{"--members=2", "--stock=/bin/sh", "--dv=/bin/sh"}, "2 members cannot tolerate a failure"},
 		"deadline":      {[]string{"--deadline=0", "--stock=/bin/sh", "--dv=/bin/sh"}, "invalid deadline 0s: must be positive"},
 		"csv path":      {[]string{"--csv=/dev/null/x", "--stock=/bin/sh", "--dv=/bin/sh"}, "--csv"},

@@ -100,23 +100,31 @@ func TestResumeReusesOnlyRunsOfTheSameBinariesAndFlags(t *testing.T) {
 		}
 	}
 
+	// A cluster that does not start makes its rounds inconclusive.
+	reuses := func() bool {
+		outcomes, err := m.Run(t.Context(), []Cell{someCell})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return outcomes[0].Verdict != Inconclusive
+	}
 	m.DV.SHA256 = "b"
-	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+	if reuses() {
 		t.Error("the runs of another binary were reused")
 	}
 	m.DV.SHA256 = "a"
 	m.Lab = "b"
-	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+	if reuses() {
 		t.Error("the runs of another raftdv-lab were reused")
 	}
 	m.Lab = ""
 	m.Flags["dv-drain"] = "off"
-	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+	if reuses() {
 		t.Error("runs with other flags were reused")
 	}
 	m.Flags["dv-drain"] = "on"
 	m.Resume = false
-	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+	if reuses() {
 		t.Error("runs were reused without Resume")
 	}
 }

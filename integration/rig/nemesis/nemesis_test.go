@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/site"
@@ -25,6 +26,7 @@ type idleHosts struct {
 	members []*cluster.Member
 	pids    []int
 	cuts    [][]netns.Link
+	cutTime time.Duration
 }
 
 func (h *idleHosts) name(member int) string            { return timeline.MemberName(member) }
@@ -33,6 +35,7 @@ func (h *idleHosts) client(int) *clientv3.Client       { return nil }
 func (h *idleHosts) incarnation(member int) int        { return h.pids[member] }
 
 func (h *idleHosts) Cut(_ context.Context, links []netns.Link) error {
+	time.Sleep(h.cutTime)
 	h.cuts = append(h.cuts, links)
 	return nil
 }
@@ -97,6 +100,21 @@ func TestInjectWaitsForEveryStepAndLastsUntilHealed(t *testing.T) {
 		}
 		if _, err := in.Heal(); err != nil || hosts.lastCut() != "[]" {
 			t.Errorf("Heal() = %v, and left the cut %s", err, hosts.lastCut())
+		}
+	})
+}
+
+func TestFlapBuildsNoBacklogOfSlowCommands(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, hosts := idleScene()
+		s.control = new(existing.Control)
+		hosts.cutTime = 1500 * ms
+		in := mustInject(t.Context(), t, s, timeline.Step{Fault: timeline.Cut, Target: "m1<->m2", For: 700 * ms, Every: 1400 * ms})
+		time.Sleep(time.Minute)
+
+		begin := time.Now()
+		if _, err := in.Heal(); err != nil || hosts.lastCut() != "[]" || time.Since(begin) > 2*hosts.cutTime {
+			t.Errorf("Heal() = %v after %v, and left the cut %s", err, time.Since(begin), hosts.lastCut())
 		}
 	})
 }
