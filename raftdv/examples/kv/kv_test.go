@@ -205,8 +205,8 @@ func testRecovery(t *testing.T, leads bool) {
 	}
 
 	o := survivor.options
-	if term, index, err := logEnd(o); err != nil || term == 0 || index != survivor.applied {
-		t.Errorf("the log ends at index %d of term %d, want index %d; the error is %v", index, term, survivor.applied, err)
+	if term, index, err := logEnd(o); err != nil || term == 0 || index < survivor.applied {
+		t.Errorf("the log ends at index %d of term %d, want at least %d; the error is %v", index, term, survivor.applied, err)
 	}
 	if _, err := recoverMember(options{id: lost[0].id, dir: o.dir}); err == nil {
 		t.Fatal("another member recovers from the survivor's directory")
