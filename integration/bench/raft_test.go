@@ -194,7 +194,14 @@ func swapTwo(msgs []*raftpb.Message) []*raftpb.Message {
 		return msgs
 	}
 	for i := first + 1; i < len(msgs); i++ {
-		if hasData(msgs[i]) && msgs[i].GetTo() == msgs[first].GetTo() {
+		if !hasData(msgs[i]) || msgs[i].GetTo() != msgs[first].GetTo() {
+			continue
+		}
+
+		// Only neighbors from two clients can change places without breaking a client's own order.
+		one, _ := parseProposal(msgs[first].Entries[0].Data)
+		other, _ := parseProposal(msgs[i].Entries[0].Data)
+		if one != other && msgs[i].GetIndex() == msgs[first].GetIndex()+1 {
 			msgs = slices.Clone(msgs)
 			a, b := proto.Clone(msgs[first]).(*raftpb.Message), proto.Clone(msgs[i]).(*raftpb.Message)
 			a.Entries[0].Data, b.Entries[0].Data = b.Entries[0].Data, a.Entries[0].Data
