@@ -55,17 +55,17 @@ const (
 	requestFailoverTrips = 12
 )
 
-// failoverGoals holds the upper bounds on etcd-dv's failover metrics with one writer, by preset.
+// failoverGoals holds the upper bounds on etcd-dv's failover metrics with one writer, by fault.
 var failoverGoals = map[string]measure.Numbers{
-	"kill-leader":        {"p50_ms": 15, "p99_ms": 50, "not_within": 0, "failed": 0},
-	"pause-leader":       {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
-	"partition-leader":   {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
-	"freeze-disk-leader": {"max_ms": 1.2 * electionMs, "not_within": 0, "failed": 0},
+	Kill:  {"p50_ms": 15, "p99_ms": 50, "not_within": 0, "failed": 0},
+	Stop:  {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
+	Cut:   {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
+	Stall: {"max_ms": 1.2 * electionMs, "not_within": 0, "failed": 0},
 }
 
 // sidecarGoals holds the upper bounds on the failover time of stock etcd with sidecars, as a
 // fraction of the time without them.
-var sidecarGoals = map[string]float64{"kill-leader": 0.1, "pause-leader": 0.1, "freeze-disk-leader": 0.7}
+var sidecarGoals = map[string]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
 
 // latencyGoals holds the upper bounds on the median ratios to stock etcd, by the name of the comparison. Only
 // the default load has these names.
@@ -275,8 +275,12 @@ func (v *verdict) checkFailover() {
 	}
 
 	// A fault may have several names.
-	name, _ := v.Setting["fault"].(string)
-	fault := presets.Named(name).Name
+	fault, _ := v.Setting["fault"].(string)
+	for _, known := range Faults() {
+		if presets.Named(known).Name == presets.Named(fault).Name {
+			fault = known
+		}
+	}
 	if v.hasSidecars() {
 		if share, ok := sidecarGoals[fault]; ok {
 			v.atMost("p50_ms", share*v.Base["p50_ms"])
