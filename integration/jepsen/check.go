@@ -108,7 +108,7 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 	if e.Test, err = readTestAsRun(dir); err != nil {
 		return e, err
 	}
-	file, err := os.Open(filepath.Join(dir, historyFile))
+	file, err := os.Open(filepath.Join(dir, HistoryFile))
 	if err != nil {
 		return e, err
 	}

@@ -122,7 +122,7 @@ func RunExisting(
 		return err
 	}
 	defer log.Close()
-	file, err := os.Create(filepath.Join(dir, historyFile))
+	file, err := os.Create(filepath.Join(dir, HistoryFile))
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if r.test, err = ReadTest(dir); err != nil {
 		return err
 	}
-	file, err := os.Create(filepath.Join(dir, historyFile))
+	file, err := os.Create(filepath.Join(dir, HistoryFile))
 	if err != nil {
 		return err
 	}

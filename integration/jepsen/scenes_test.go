@@ -59,7 +59,7 @@ func storeHistory(t *testing.T, s Store, test *Test, at time.Time, ops []history
 		}
 	}
 	dir, err := s.Create(test, at)
-	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, historyFile), []byte(text.String()), 0o600)); err != nil {
+	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, HistoryFile), []byte(text.String()), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	return dir

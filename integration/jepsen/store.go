@@ -20,7 +20,7 @@ const (
 	testFile    = "test.json"
 	asRunFile   = "test-as-run.json" // a copy of testFile, which users edit for a replay
 	groupFile   = "group.json"       // see Relate
-	historyFile = "history.jsonl"
+	HistoryFile = "history.jsonl"
 	resultsFile = "results.json"
 	orderFile   = "order.json"
 	runLogFile  = "jepsen.log"

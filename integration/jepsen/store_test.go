@@ -102,7 +102,7 @@ func TestStoreNeedsOnlyDescriptionsAndHistories(t *testing.T) {
 	for _, e := range []Entry{dv, stock} {
 		files, err := os.ReadDir(e.Dir)
 		for _, f := range files {
-			if f.Name() != testFile && f.Name() != historyFile {
+			if f.Name() != testFile && f.Name() != HistoryFile {
 				err = errors.Join(err, os.Remove(filepath.Join(e.Dir, f.Name())))
 			}
 		}

@@ -119,7 +119,7 @@ func TestExceededTimeOrMemoryLimitMakesVerdictUnknown(t *testing.T) {
 // A test whose cluster never started has an empty history.
 func TestEmptyHistoryGivesUnknownVerdict(t *testing.T) {
 	dir, err := Store(t.TempDir()).Create(planned(t, 3, 1, "kill"), time.Now())
-	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, historyFile), nil, 0o600)); err != nil {
+	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, HistoryFile), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if e, err := Check(t.Context(), dir, Limits{time.Hour, 1 << 40}); err != nil ||

@@ -169,10 +169,14 @@ func (m *Matrix) result(ctx context.Context, o *Outcome, transport string, round
 	running, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 	if err := jepsen.Run(running, dir, m.Inside, io.Discard); err != nil {
+		if h, _ := os.Stat(filepath.Join(dir, jepsen.HistoryFile)); running.Err() != nil || (h != nil && h.Size() > 0) {
+			return nil, err // The run has hung, or its history may show a violation.
+		}
+
 		// One cluster that does not start costs a round, and not the whole matrix.
 		result.Checkers = []workload.Result{{Checker: "nemesis"}}
 		result.Checkers[0].MarkUnknown("%v", err)
-		return result, ctx.Err()
+		return result, nil
 	}
 	checked, err := jepsen.Check(ctx, dir, limits)
 	if err := errors.Join(err, t.CheckBinaries(), jepsen.ReadJSON(filepath.Join(dir, jepsen.PairFile), result)); err != nil {

@@ -129,6 +129,14 @@ func TestResumeReusesOnlyRunsOfTheSameBinariesAndFlags(t *testing.T) {
 	}
 }
 
+func TestRunThatFailsWithAHistoryIsNotRepeated(t *testing.T) {
+	writeAndFail := []string{"sh", "-c", `echo {} >"$0/` + jepsen.HistoryFile + `"; exit 1`}
+	m := &Matrix{Store: t.TempDir(), Parallel: 1, Inside: writeAndFail, Progress: io.Discard}
+	if outcomes, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+		t.Errorf("the history went unchecked, and the outcome is %+v", outcomes)
+	}
+}
+
 func TestDocsStateTheCellsTheMarginsAndTheException(t *testing.T) {
 	var described []string
 	for _, name := range slices.Concat(Conditions(), Events()) {
