@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/forward"
-	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/inherit"
+	"github.com/raftdv/dv/internal/etcd/leaderterm"
 	"github.com/raftdv/dv/internal/etcd/leases"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/etcd/retry"
@@ -91,7 +91,7 @@ func (m *Member) MayCheckpoint(ctx context.Context) bool { return m.lessor.MayPr
 // must be proposed with the returned context, which restricts it to the term in which node now leads.
 func (m *Member) BeginExpiry(ctx context.Context, node raft.Node, id lease.LeaseID) (context.Context, error) {
 	// The term is fixed first, so that the check below belongs to it.
-	ctx, err := guard.AsLeader(ctx, node)
+	ctx, err := leaderterm.AsLeader(ctx, node)
 	if err != nil {
 		return nil, err
 	}

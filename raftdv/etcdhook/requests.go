@@ -17,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/leaderterm"
 	"github.com/raftdv/dv/internal/etcd/passwords"
 	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/retry"
@@ -33,7 +34,7 @@ func Retryable(ctx context.Context) context.Context { return retry.Retryable(ctx
 // Propose replaces node.Propose for the request r, whose encoding is data. It refuses a request on which
 // etcd is known to panic. A member that has just started or resumed first waits until it knows the leader.
 func (m *Member) Propose(ctx context.Context, node raft.Node, r *pb.InternalRaftRequest, data []byte) error {
-	once := func(ctx context.Context) error { return guard.ProposeOnce(ctx, node, data) }
+	once := func(ctx context.Context) error { return leaderterm.ProposeOnce(ctx, node, data) }
 	if m.isZero() {
 		return once(ctx)
 	}

@@ -523,14 +523,14 @@ var driverBugs = []driverBug{
 	},
 	{
 		name: "a replaced transfer begins",
-		file: "internal/etcd/guard/transfer.go",
+		file: "internal/etcd/transfer/transfer.go",
 		old:  "!replaced &&",
 		new:  "(!replaced || true) &&",
 		test: "TestPostponedTransferBeginsOnlyIfStillWanted",
 	},
 	{
 		name: "a postponed transfer deposes a later leader",
-		file: "internal/etcd/guard/transfer.go",
+		file: "internal/etcd/transfer/transfer.go",
 		old:  "GetTerm() == term",
 		new:  "GetTerm() >= term",
 		test: "TestPostponedTransferBeginsOnlyIfStillWanted",
@@ -542,7 +542,7 @@ var driverBugs = []driverBug{
 		new:  "",
 
 		test:    "TestWritesForwardedDuringFailedTransferAreNeverAppended",
-		testDir: "internal/etcd/guard",
+		testDir: "internal/etcd/transfer",
 	},
 	{
 		name: "an expired write leaves pacing for raft",
@@ -553,7 +553,7 @@ var driverBugs = []driverBug{
 	},
 	{
 		name: "a leader's decision has no term",
-		file: "internal/etcd/guard/leaderterm.go",
+		file: "internal/etcd/leaderterm/leaderterm.go",
 		old:  "&term,",
 		new:  "new(term * 0),",
 		test: "TestProposalOfLeaderIsValidOnlyInItsTerm",
@@ -631,15 +631,15 @@ var driverBugs = []driverBug{
 	{
 		name: "an expiry loses its term",
 		file: "raftdv/etcdhook/requests.go",
-		old:  "guard.ProposeOnce(ctx, node, data)",
+		old:  "leaderterm.ProposeOnce(ctx, node, data)",
 		new:  "node.Propose(ctx, data)",
 		test: "TestExpiryIsProposedOnceAndBoundToItsTerm",
 	},
 	{
 		name: "an expiry gets no term",
 		file: "raftdv/etcdhook/leases.go",
-		old:  "ctx, err := guard.AsLeader",
-		new:  "_, err := guard.AsLeader",
+		old:  "ctx, err := leaderterm.AsLeader",
+		new:  "_, err := leaderterm.AsLeader",
 		test: "TestExpiryIsProposedOnceAndBoundToItsTerm",
 	},
 	{

@@ -7,23 +7,25 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/leadertest"
 )
 
 const snapshotIndex = 100
 
 func leaderWithUnappliedLearner(t *testing.T, guarded bool) *testLeader {
 	l := newTestLeader(t, 3, guarded)
-	l.stalled = true
+	l.Stalled = true
 	l.propose(raftpb.ConfChangeAddLearnerNode, 4)
-	l.run(time.Second)
+	l.Run(time.Second)
 	return l
 }
 
 // receiveSnapshot steps the snapshot of a later leader, in which there is no learner.
 func (l *testLeader) receiveSnapshot() error {
-	term := l.node.Status().GetTerm() + 1
+	term := l.Node.Status().GetTerm() + 1
 	voters := &raftpb.ConfState{Voters: []uint64{1, 2, 3}}
-	return l.node.Step(l.t.Context(), &raftpb.Message{
+	return l.Node.Step(l.T.Context(), &raftpb.Message{
 		Type:     raftpb.MsgSnap.Enum(),
 		From:     new(uint64(2)),
 		To:       new(uint64(1)),
@@ -38,7 +40,7 @@ func TestSnapshotIsRefusedAfterAnElectionTimeout(t *testing.T) {
 
 		began := time.Now()
 		err := l.receiveSnapshot()
-		if took := time.Since(began); !errors.Is(err, errChangeUnapplied) || took != testElectionTicks*testTick {
+		if took := time.Since(began); !errors.Is(err, errChangeUnapplied) || took != leadertest.ElectionTimeout {
 			t.Errorf("the snapshot returned %v after %v, want a refusal after an election timeout", err, took)
 		}
 	})
@@ -53,11 +55,11 @@ func TestOlderMemberChangeDoesNotAlterMembersOfSnapshot(t *testing.T) {
 			go func() { stepped <- l.receiveSnapshot() }()
 			synctest.Wait()
 
-			l.stalled = false
-			l.apply()
-			l.check(<-stepped)
+			l.Stalled = false
+			l.Apply()
+			l.Check(<-stepped)
 
-			status := l.node.Status()
+			status := l.Node.Status()
 			members := len(status.Config.Voters.IDs()) + len(status.Config.Learners)
 			if status.GetCommit() != snapshotIndex || members != wantMembers {
 				t.Errorf("guarded = %v: raft is at index %d with %v, want the snapshot's index and %d members",

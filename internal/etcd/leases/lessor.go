@@ -335,7 +335,7 @@ func (l *Lessor) extend(ids ...lease.LeaseID) {
 
 // MayPropose returns nil if this member is confirmed as the leader and may therefore make
 // leader-only proposals. The member can be deposed before it makes them, so they must also be
-// restricted to its term; see guard.ProposeOnce.
+// restricted to its term; see leaderterm.ProposeOnce.
 func (l *Lessor) MayPropose(ctx context.Context) error {
 	if l.transport == nil {
 		return nil

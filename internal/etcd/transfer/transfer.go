@@ -1,9 +1,11 @@
-package guard
+package transfer
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/server/v3/config"
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/internal/base/chans"
@@ -18,6 +20,33 @@ const (
 	briefCatchUp = 50 * time.Millisecond
 )
 
+// A Transport makes transfers of leadership of its own.
+type Transport interface {
+	// BeginTransferRequest keeps the transport's own transfers from replacing a requested one.
+	BeginTransferRequest(ctx context.Context, successor uint64, byOperator bool) (end func())
+}
+
+// Wrap returns a node whose TransferLeadership waits for the successor.
+func Wrap(n raft.Node, cfg config.ServerConfig, transport Transport) raft.Node {
+	return &node{
+		Node:            n,
+		transport:       transport,
+		postponeFor:     cfg.ReqTimeout() / 2,
+		electionTimeout: cfg.ElectionTimeout(),
+	}
+}
+
+type node struct {
+	raft.Node
+	transport Transport
+	// postponeFor limits the time for which a transfer waits for its successor.
+	postponeFor     time.Duration
+	electionTimeout time.Duration
+
+	// requests counts the calls of TransferLeadership.
+	requests atomic.Uint64
+}
+
 type shutdownKey struct{}
 
 // ForShutdown returns a context for the transfer of a leader that shuts down, whose successor no operator has chosen.
@@ -28,24 +57,24 @@ func ForShutdown(ctx context.Context) context.Context {
 // TransferLeadership implements raft.Node. Raft drops writes during a transfer, and abandons it after an
 // election timeout, which is too short for a successor that must first fetch a burst of writes. The call
 // therefore blocks until the successor has nearly caught up, and writes are appended as usual meanwhile. As in
-// raft, a later call replaces an earlier one. See docs/design/requests.md#transfers.
-func (n *Node) TransferLeadership(ctx context.Context, lead, successor uint64) {
-	request := n.transferRequests.Add(1)
+// raft, a later call replaces an earlier one.
+func (n *node) TransferLeadership(ctx context.Context, lead, successor uint64) {
+	request := n.requests.Add(1)
 	term := n.Status().GetTerm()
 
-	end := n.links.BeginTransferRequest(ctx, successor, ctx.Value(shutdownKey{}) == nil)
+	end := n.transport.BeginTransferRequest(ctx, successor, ctx.Value(shutdownKey{}) == nil)
 	defer end()
 	n.awaitSuccessor(ctx, successor)
 
 	// In a later term, raft would forward the request, and depose the new leader.
-	replaced := n.transferRequests.Load() != request
+	replaced := n.requests.Load() != request
 	if ctx.Err() == nil && !replaced && n.Status().GetTerm() == term {
 		n.Node.TransferLeadership(ctx, lead, successor)
 	}
 }
 
 // awaitSuccessor waits for a bounded time until the successor has nearly caught up.
-func (n *Node) awaitSuccessor(ctx context.Context, successor uint64) {
+func (n *node) awaitSuccessor(ctx context.Context, successor uint64) {
 	// The caller's deadline must leave raft its usual time for the transfer itself.
 	limit := n.postponeFor
 	if deadline, ok := ctx.Deadline(); ok {
@@ -65,7 +94,7 @@ func (n *Node) awaitSuccessor(ctx context.Context, successor uint64) {
 
 // awaitCatchUp waits until the successor has the entries that this leader has stored or sent by now. It returns
 // false if ctx is done first, or if the successor is not a follower of this member.
-func (n *Node) awaitCatchUp(ctx context.Context, successor uint64) bool {
+func (n *node) awaitCatchUp(ctx context.Context, successor uint64) bool {
 	status := n.Status()
 	target := lastIndex(&status)
 	for {

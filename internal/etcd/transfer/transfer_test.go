@@ -1,8 +1,9 @@
-package guard
+package transfer
 
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,42 +11,53 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/etcd/leadertest"
 	"github.com/raftdv/dv/internal/etcd/pace"
 )
 
 const (
-	testElectionTimeout = testElectionTicks * testTick
-
 	// The leader is member 1.
 	successor = 2
 	bystander = 3
 )
 
-// newBusyLeader returns the leader of three voters, whose followers have yet to fetch the given number of
-// entries.
-func newBusyLeader(t *testing.T, guarded bool, entries int) *testLeader {
-	l := newTestLeader(t, 3, guarded)
-	l.fetched = map[uint64]uint64{successor: l.lastIndex(), bystander: l.lastIndex()}
-	for range entries {
-		l.check(l.node.Propose(t.Context(), []byte("burst")))
-	}
-	l.run(0)
-	return l
+// A testLeader is also its node's transport.
+type testLeader struct {
+	*leadertest.Leader
+	requests   atomic.Int32 // for a transfer, as the transport counts them
+	byOperator atomic.Bool  // the operator has made the latest
 }
 
-func (l *testLeader) lastIndex() uint64 {
-	last, err := l.storage.LastIndex()
-	l.check(err)
-	return last
+func (l *testLeader) BeginTransferRequest(_ context.Context, _ uint64, byOperator bool) (end func()) {
+	l.byOperator.Store(byOperator)
+	l.requests.Add(1)
+	return func() { l.requests.Add(-1) }
+}
+
+// newBusyLeader returns the leader of three voters, whose followers have yet to fetch the given number of
+// entries. Unless wrapped is set, it uses the plain node of raft, as stock etcd does.
+func newBusyLeader(t *testing.T, wrapped bool, entries int) *testLeader {
+	l := &testLeader{Leader: leadertest.New(t, 3)}
+	if wrapped {
+		l.Node = Wrap(l.Node, leadertest.Config(), l)
+	}
+	l.Elect()
+
+	l.Fetched = map[uint64]uint64{successor: l.LastIndex(), bystander: l.LastIndex()}
+	for range entries {
+		l.Check(l.Node.Propose(t.Context(), []byte("burst")))
+	}
+	l.Run(0)
+	return l
 }
 
 // fetch lets d pass, while each of the members fetches one entry per tick.
 func (l *testLeader) fetch(d time.Duration, members ...uint64) {
-	for range d / testTick {
+	for range d / leadertest.Tick {
 		for _, id := range members {
-			l.fetched[id]++
+			l.Fetched[id]++
 		}
-		l.run(testTick)
+		l.Run(leadertest.Tick)
 	}
 }
 
@@ -54,7 +66,7 @@ func (l *testLeader) fetch(d time.Duration, members ...uint64) {
 func (l *testLeader) forward(term uint64, proposals ...[]byte) {
 	go func() {
 		for _, data := range proposals {
-			_ = l.node.Step(l.t.Context(), &raftpb.Message{
+			_ = l.Node.Step(l.T.Context(), &raftpb.Message{
 				Type:    raftpb.MsgProp.Enum(),
 				From:    new(uint64(bystander)),
 				To:      new(uint64(1)),
@@ -66,34 +78,37 @@ func (l *testLeader) forward(term uint64, proposals ...[]byte) {
 }
 
 func (l *testLeader) toldToCampaign(id uint64) bool {
-	return slices.ContainsFunc(l.sent, func(m *raftpb.Message) bool {
+	return slices.ContainsFunc(l.Sent, func(m *raftpb.Message) bool {
 		return m.GetType() == raftpb.MsgTimeoutNow && m.GetTo() == id
 	})
 }
 
 // transfer asks for a transfer to the successor in the background.
 func (l *testLeader) transfer(ctx context.Context) {
-	go l.node.TransferLeadership(ctx, 1, successor)
-	l.run(0)
+	go l.Node.TransferLeadership(ctx, 1, successor)
+	l.Run(0)
 }
 
 func (l *testLeader) expectTransferee(want uint64) {
-	l.t.Helper()
-	if got := l.node.Status().LeadTransferee; got != want {
-		l.t.Errorf("leadership is being transferred to %d, want %d", got, want)
+	l.T.Helper()
+	if got := l.Node.Status().LeadTransferee; got != want {
+		l.T.Errorf("leadership is being transferred to %d, want %d", got, want)
 	}
 }
 
 func TestTransferOutlastsBurstThatTakesSeveralElectionTimeouts(t *testing.T) {
-	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
-		l := newBusyLeader(t, guarded, 3*testElectionTicks+5)
-		l.transfer(t.Context())
+	// Raft's plain node is the negative control.
+	for _, wrapped := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newBusyLeader(t, wrapped, 3*leadertest.ElectionTicks+5)
+			l.transfer(t.Context())
 
-		l.fetch(4*testElectionTimeout, successor, bystander)
-		if told := l.toldToCampaign(successor); told != guarded {
-			t.Errorf("the successor was told to campaign: %v, want %v", told, guarded)
-		}
-	})
+			l.fetch(4*leadertest.ElectionTimeout, successor, bystander)
+			if told := l.toldToCampaign(successor); told != wrapped {
+				t.Errorf("the successor was told to campaign: %v, want %v", told, wrapped)
+			}
+		})
+	}
 }
 
 func TestTransferToSuccessorThatHasCaughtUpBeginsAtOnce(t *testing.T) {
@@ -106,19 +121,19 @@ func TestTransferToSuccessorThatHasCaughtUpBeginsAtOnce(t *testing.T) {
 
 func TestWritesAreAppendedWhileSuccessorCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newBusyLeader(t, true, testElectionTicks)
+		l := newBusyLeader(t, true, leadertest.ElectionTicks)
 		l.transfer(t.Context())
 
-		for i := range testElectionTicks + 5 {
-			last := l.lastIndex()
+		for i := range leadertest.ElectionTicks + 5 {
+			last := l.LastIndex()
 			l.forward(0, []byte("write"))
-			l.fetch(testTick, successor, bystander)
-			if l.lastIndex() != last+1 {
+			l.fetch(leadertest.Tick, successor, bystander)
+			if l.LastIndex() != last+1 {
 				t.Fatalf("write %d was not appended", i)
 			}
 		}
 
-		l.fetch(testElectionTimeout*3/2, successor, bystander)
+		l.fetch(leadertest.ElectionTimeout*3/2, successor, bystander)
 		if !l.toldToCampaign(successor) {
 			t.Error("the successor was not told to campaign")
 		}
@@ -131,8 +146,8 @@ func TestWaitForStalledSuccessorIsBounded(t *testing.T) {
 		want     time.Duration
 	}{
 		"by half the request timeout": {deadline: time.Hour, want: 3500 * time.Millisecond},
-		"by the deadline":             {deadline: 3 * testElectionTimeout, want: 2 * testElectionTimeout},
-		"not at all":                  {deadline: testElectionTimeout, want: 0},
+		"by the deadline":             {deadline: 3 * leadertest.ElectionTimeout, want: 2 * leadertest.ElectionTimeout},
+		"not at all":                  {deadline: leadertest.ElectionTimeout, want: 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -142,9 +157,9 @@ func TestWaitForStalledSuccessorIsBounded(t *testing.T) {
 				l.transfer(ctx)
 
 				if test.want > 0 {
-					l.run(test.want - testTick)
+					l.Run(test.want - leadertest.Tick)
 					l.expectTransferee(raft.None)
-					l.run(testTick)
+					l.Run(leadertest.Tick)
 				}
 				l.expectTransferee(successor)
 			})
@@ -155,12 +170,12 @@ func TestWaitForStalledSuccessorIsBounded(t *testing.T) {
 func TestPostponedTransferBeginsOnlyIfStillWanted(t *testing.T) {
 	for name, event := range map[string]func(l *testLeader, cancel func()){
 		"canceled": func(_ *testLeader, cancel func()) { cancel() },
-		"replaced": func(l *testLeader, _ func()) { l.node.TransferLeadership(l.t.Context(), 1, 1) },
+		"replaced": func(l *testLeader, _ func()) { l.Node.TransferLeadership(l.T.Context(), 1, 1) },
 		"deposed": func(l *testLeader, _ func()) {
-			l.check(l.node.Step(l.t.Context(), &raftpb.Message{
+			l.Check(l.Node.Step(l.T.Context(), &raftpb.Message{
 				Type: raftpb.MsgHeartbeat.Enum(),
 				From: new(uint64(bystander)),
-				Term: new(l.node.Status().GetTerm() + 1),
+				Term: new(l.Node.Status().GetTerm() + 1),
 			}))
 		},
 	} {
@@ -172,10 +187,10 @@ func TestPostponedTransferBeginsOnlyIfStillWanted(t *testing.T) {
 				l.transfer(ctx)
 
 				event(l, cancel)
-				l.fetch(2*testTick, successor)
+				l.fetch(2*leadertest.Tick, successor)
 
 				isForwarded := func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgTransferLeader }
-				if l.toldToCampaign(successor) || slices.ContainsFunc(l.sent, isForwarded) {
+				if l.toldToCampaign(successor) || slices.ContainsFunc(l.Sent, isForwarded) {
 					t.Error("the transfer has begun")
 				}
 			})
@@ -187,16 +202,16 @@ func TestPostponedTransferBeginsOnlyIfStillWanted(t *testing.T) {
 func TestWritesForwardedDuringFailedTransferAreNeverAppended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newBusyLeader(t, true, 0)
-		l.node = pace.Wrap(l.node, func() time.Duration { return 0 })
+		l.Node = pace.Wrap(l.Node, func() time.Duration { return 0 })
 		l.transfer(t.Context())
-		last := l.lastIndex()
+		last := l.LastIndex()
 
 		large := make([]byte, pace.MaxReadyBytes)
-		l.forward(l.node.Status().GetTerm(), slices.Repeat([][]byte{large}, 4*testElectionTicks)...)
-		l.run(2 * testElectionTimeout)
+		l.forward(l.Node.Status().GetTerm(), slices.Repeat([][]byte{large}, 4*leadertest.ElectionTicks)...)
+		l.Run(2 * leadertest.ElectionTimeout)
 
 		l.expectTransferee(raft.None)
-		if n := l.lastIndex() - last; n > 0 {
+		if n := l.LastIndex() - last; n > 0 {
 			t.Errorf("%d writes were appended", n)
 		}
 	})
@@ -216,7 +231,7 @@ func TestTransportKnowsOfARequestForAsLongAsItWaits(t *testing.T) {
 				t.Errorf("%d requests wait, by the operator: %t; want 1, %t", l.requests.Load(), l.byOperator.Load(), byOperator)
 			}
 
-			l.fetch(5*testTick, successor)
+			l.fetch(5*leadertest.Tick, successor)
 			if !l.toldToCampaign(successor) || l.requests.Load() != 0 {
 				t.Errorf("%d requests still wait after the successor has caught up", l.requests.Load())
 			}

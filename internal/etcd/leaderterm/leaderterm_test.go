@@ -1,4 +1,4 @@
-package guard
+package leaderterm
 
 import (
 	"errors"
@@ -12,39 +12,42 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/leadertest"
 )
 
 // forwarded reports whether the member has forwarded a proposal since it was deposed.
-func (l *testLeader) forwarded() bool {
-	l.run(0)
-	return slices.ContainsFunc(l.sent, func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgProp })
+func forwarded(l *leadertest.Leader) bool {
+	l.Run(0)
+	return slices.ContainsFunc(l.Sent, func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgProp })
 }
 
 func TestProposalOfLeaderIsValidOnlyInItsTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestLeader(t, 3, true)
-		asLeader, err := AsLeader(t.Context(), l.node)
-		l.check(err)
+		l := leadertest.New(t, 3)
+		l.Elect()
+		asLeader, err := AsLeader(t.Context(), l.Node)
+		l.Check(err)
 		commits := func() bool {
-			before := l.node.Status().GetCommit()
-			l.check(ProposeOnce(asLeader, l.node, []byte("revocation")))
-			l.run(0)
-			return l.node.Status().GetCommit() > before
+			before := l.Node.Status().GetCommit()
+			l.Check(ProposeOnce(asLeader, l.Node, []byte("revocation")))
+			l.Run(0)
+			return l.Node.Status().GetCommit() > before
 		}
 		if !commits() {
 			t.Error("the proposal was not committed in the leader's own term")
 		}
 
-		l.depose(raftpb.EntryNormal)
-		if commits() || l.forwarded() {
+		l.Depose(raftpb.EntryNormal)
+		if commits() || forwarded(l) {
 			t.Error("the deposed leader passed its proposal on")
 		}
-		if _, err := AsLeader(t.Context(), l.node); !errors.Is(err, lease.ErrNotPrimary) {
+		if _, err := AsLeader(t.Context(), l.Node); !errors.Is(err, lease.ErrNotPrimary) {
 			t.Errorf("AsLeader() = %v at a follower, want ErrNotPrimary", err)
 		}
 
-		l.run(3 * time.Second)
-		if !l.leads() {
+		l.Run(3 * time.Second)
+		if !l.Leads() {
 			t.Fatal("the member was not elected again")
 		}
 		if commits() {
@@ -56,14 +59,15 @@ func TestProposalOfLeaderIsValidOnlyInItsTerm(t *testing.T) {
 func TestDeposedLeaderForwardsOnlyCheckpointsThatShortenNoLease(t *testing.T) {
 	for remaining, want := range map[int64]bool{0: true, 3: false} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newTestLeader(t, 3, true)
-			l.depose(raftpb.EntryNormal)
+			l := leadertest.New(t, 3)
+			l.Elect()
+			l.Depose(raftpb.EntryNormal)
 
 			checkpoints := []*pb.LeaseCheckpoint{{ID: 7, Remaining_TTL: remaining}}
 			data, err := proto.Marshal(&pb.InternalRaftRequest{LeaseCheckpoint: &pb.LeaseCheckpointRequest{Checkpoints: checkpoints}})
-			l.check(err)
-			err = ProposeOnce(t.Context(), l.node, data)
-			if got := l.forwarded(); got != want || (err == nil) != want {
+			l.Check(err)
+			err = ProposeOnce(t.Context(), l.Node, data)
+			if got := forwarded(l); got != want || (err == nil) != want {
 				t.Errorf("a checkpoint with %d s left was forwarded: %v (error %v), want %v", remaining, got, err, want)
 			}
 		})

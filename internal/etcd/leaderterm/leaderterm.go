@@ -1,4 +1,4 @@
-package guard
+package leaderterm
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/etcd/peek"
 )
 
-type leaderTermKey struct{}
+type termKey struct{}
 
 // AsLeader returns a context that restricts the proposals of [ProposeOnce] to the term in which node
 // now leads. It returns lease.ErrNotPrimary if node does not lead, or is transferring its leadership
@@ -21,7 +21,7 @@ func AsLeader(ctx context.Context, node raft.Node) (context.Context, error) {
 	if status.RaftState != raft.StateLeader || status.LeadTransferee != raft.None {
 		return nil, lease.ErrNotPrimary
 	}
-	return context.WithValue(ctx, leaderTermKey{}, status.GetTerm()), nil
+	return context.WithValue(ctx, termKey{}, status.GetTerm()), nil
 }
 
 // ProposeOnce proposes an encoded request through raft, without retries.
@@ -38,7 +38,7 @@ func ProposeOnce(ctx context.Context, node raft.Node, data []byte) error {
 		}
 	}
 
-	term, restricted := ctx.Value(leaderTermKey{}).(uint64)
+	term, restricted := ctx.Value(termKey{}).(uint64)
 	if !restricted {
 		return node.Propose(ctx, data)
 	}
