@@ -108,8 +108,8 @@ func (r *Rollback) notePeerTerm(from fabric.MemberID, m *raftpb.Message) {
 	// its previous incarnation. With Config.Fallback, no message of a stock peer comes this way.
 	h := r.histories.of(from)
 	current := h.incarnation != 0 && h.incarnation == p.incarnation
-	fromStock := lacksDetection(p) && !r.cfg.Fallback
-	if !current && !fromStock {
+	neverPublishes := lacksDetection(p) && !r.cfg.Fallback
+	if !current && !neverPublishes {
 		return
 	}
 	h.position.Term = max(h.position.Term, m.GetTerm())

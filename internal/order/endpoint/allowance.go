@@ -33,7 +33,7 @@ func (e *Endpoint) Allow(cost int64, forgive bool) {
 }
 
 // holdsBack reports whether frames are waiting for space in the event queue.
-func (c *core) holdsBack() bool { return c.full && len(c.reorder) > 0 && !c.barrier.Wedged() }
+func (c *core) holdsBack() bool { return c.full && len(c.reorder) > 0 && !c.viewChange.Wedged() }
 
 // offerInTurn offers queued frames as far as the allowance goes, one of each sender at a time. A
 // sender would otherwise find that its next frame is never admitted, and suspect the local member.

@@ -54,7 +54,7 @@ var ErrClockSkew = errors.New("ordered: timestamp is ahead of the local clock")
 // checkSkew returns an error if s is more than MaxClockSkew ahead of the local member's time.
 func (e *Endpoint) checkSkew(what string, s fabric.Timestamp) error {
 	limit := e.cfg.MaxClockSkew
-	now := max(int64(e.now.Mono)+e.clock.offset, e.core.barrier.PriorReservation())
+	now := max(int64(e.now.Mono)+e.clock.offset, e.core.viewChange.PriorReservation())
 
 	// Before blaming the peer, consider that the local clock may be the one that is behind.
 	if isAhead(s.Time, now, limit) && e.now.Mono >= e.clock.followAt {
@@ -83,9 +83,9 @@ func (e *Endpoint) checkSkew(what string, s fabric.Timestamp) error {
 // cannot forge it, unless it is the only other voter. The result covers all voters that decide the
 // next view, which are those of the view's configuration and those of the newest configuration.
 func (e *Endpoint) majorityTime() int64 {
-	b := e.core.barrier
-	v, _ := b.View()
-	return max(e.medianTime(b.Voters()), e.medianTime(v.Config.Voters), e.medianTime(v.Config.Outgoing))
+	vc := e.core.viewChange
+	v, _ := vc.View()
+	return max(e.medianTime(vc.Voters()), e.medianTime(v.Config.Voters), e.medianTime(v.Config.Outgoing))
 }
 
 // medianTime returns the latest time that more than half of the given voters have reached, not

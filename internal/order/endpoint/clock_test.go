@@ -61,10 +61,10 @@ func TestNewMemberDoesNotTrustSingleFastClock(t *testing.T) {
 	c.join(2)
 	c.pass(5 * time.Second)
 	for _, m := range c.members[1:] {
-		if _, member := m.core.barrier.View(); !member || len(m.core.view.Members) != 2 {
+		if _, member := m.core.viewChange.View(); !member || len(m.core.view.Members) != 2 {
 			t.Errorf("member %v is not in a view that excludes the member with the fast clock: %s", m.id, c.dump())
 		}
-		if by := time.Duration(m.core.barrier.Barrier().Time) - c.net.Now(); by > time.Hour {
+		if by := time.Duration(m.core.viewChange.Barrier().Time) - c.net.Now(); by > time.Hour {
 			t.Errorf("the barrier of member %v is %v ahead, want at most 1h", m.id, by)
 		}
 	}
@@ -195,7 +195,7 @@ func TestRunawayClockDoesNotDragOthersAlong(t *testing.T) {
 			c.exchange(100*time.Millisecond, &number, 0, 1, 2)
 		}
 		for _, m := range c.members[1:] {
-			if by := time.Duration(m.core.barrier.Barrier().Time) - c.net.Now(); by > 4*time.Hour {
+			if by := time.Duration(m.core.viewChange.Barrier().Time) - c.net.Now(); by > 4*time.Hour {
 				t.Errorf("%s: member %v has a correct clock, but followed member 1 and is %v ahead", name, m.id, by)
 			}
 		}
@@ -247,9 +247,9 @@ func TestMemberRejoinsAfterClockJumpAndRestart(t *testing.T) {
 			if m.id == v.dead {
 				continue
 			}
-			if _, member := m.core.barrier.View(); !member || len(m.core.view.Members) < 2 || v.dead == 0 && len(m.core.view.Members) < 3 {
+			if _, member := m.core.viewChange.View(); !member || len(m.core.view.Members) < 2 || v.dead == 0 && len(m.core.view.Members) < 3 {
 				t.Errorf("%s: member %v did not recover within two minutes: in view %v, view %v with members %v, prior reservation %v",
-					name, m.id, member, m.core.viewID, m.core.view.Members, time.Duration(m.core.barrier.PriorReservation()))
+					name, m.id, member, m.core.viewID, m.core.view.Members, time.Duration(m.core.viewChange.PriorReservation()))
 			}
 		}
 	}

@@ -143,7 +143,7 @@ func (w *world) act(i int) {
 		w.event(n, e)
 		early := e.Class == fabric.ClassSafe && !e.Safe
 		if early && !slices.ContainsFunc(o.Events[k:], isView) {
-			w.fail(errO3, "%q was delivered at %v before it was safe", e.Body, n.core.barrier.Self())
+			w.fail(errO3, "%q was delivered at %v before it was safe", e.Body, n.core.viewChange.Self())
 		}
 	}
 
@@ -167,15 +167,15 @@ func (w *world) watch(n *node) {
 		n.passed = passed
 	}
 	if k := n.core.rank; k >= 0 && len(n.core.streams[k].messages) > w.window {
-		w.fail(errO5, "%v retains %d frames", n.core.barrier.Self(), len(n.core.streams[k].messages))
+		w.fail(errO5, "%v retains %d frames", n.core.viewChange.Self(), len(n.core.streams[k].messages))
 	}
 
 	for k := range n.core.streams {
 		for _, l := range slices.Backward(n.core.streams[k].messages) {
-			if w.has[n.core.barrier.Self()][string(l.body)] { // all earlier frames are already recorded too
+			if w.has[n.core.viewChange.Self()][string(l.body)] { // all earlier frames are already recorded too
 				break
 			}
-			w.mark(n.core.barrier.Self(), string(l.body))
+			w.mark(n.core.viewChange.Self(), string(l.body))
 		}
 	}
 }
@@ -221,35 +221,35 @@ func (w *world) event(n *node, e Event) {
 
 	body := string(e.Body)
 	if w.sent[body] != e.From || n.bodies[body] {
-		w.fail(errO2, "message %q from %v at %v", body, e.From, n.core.barrier.Self())
+		w.fail(errO2, "message %q from %v at %v", body, e.From, n.core.viewChange.Self())
 	}
 
 	if !n.passed.Before(e.Timestamp) {
 		w.fail(errB2, "%q has timestamp %v, but %v had reported delivery up to %v",
-			body, e.Timestamp, n.core.barrier.Self(), n.passed)
+			body, e.Timestamp, n.core.viewChange.Self(), n.passed)
 	}
 	if k := len(n.inView); k > 0 {
 		a := message{timestamp: n.inView[k-1].Timestamp, from: n.inView[k-1].From}
 		b := message{timestamp: e.Timestamp, from: e.From}
 		if !less(&a, &b) {
-			w.fail(errB2, "%q was delivered after %q at %v", body, n.inView[k-1].Body, n.core.barrier.Self())
+			w.fail(errB2, "%q was delivered after %q at %v", body, n.inView[k-1].Body, n.core.viewChange.Self())
 		}
 	}
 
 	for _, m := range n.view.Members { // look up the instance in the view, because it may have ended by now
-		if m.Member == n.core.barrier.Self().Member {
+		if m.Member == n.core.viewChange.Self().Member {
 			w.mark(m, body)
 		}
 	}
 	if e.Safe {
 		for _, m := range n.view.Members {
 			if !w.has[m][body] {
-				w.fail(errO3, "%q is marked safe at %v, but %v has not received it", body, n.core.barrier.Self(), m)
+				w.fail(errO3, "%q is marked safe at %v, but %v has not received it", body, n.core.viewChange.Self(), m)
 			}
 		}
 	}
 
-	if e.From.Member == n.core.barrier.Self().Member {
+	if e.From.Member == n.core.viewChange.Self().Member {
 		id := n.view.ID()
 		w.own[id] = append(w.own[id], body)
 		w.checkOwn(id, body)
@@ -296,8 +296,8 @@ func (w *world) end(key [2]viewchange.ViewID, n *node) {
 // The following methods are the steps of a schedule. Each reports whether the step was possible.
 
 func (w *world) send(i int, class fabric.Class, number uint64) error {
-	body := name(w.nodes[i].core.barrier.Self(), number)
-	w.sent[body] = w.nodes[i].core.barrier.Self()
+	body := name(w.nodes[i].core.viewChange.Self(), number)
+	w.sent[body] = w.nodes[i].core.viewChange.Self()
 	_, err := w.nodes[i].core.send(0, class, []byte(body))
 	if err != nil {
 		delete(w.sent, body)
@@ -334,7 +334,7 @@ func (w *world) pass(from, to int, lose bool) bool {
 
 // row delivers a node's row to another node, if the row has changed.
 func (w *world) row(from, to int) bool {
-	a := w.nodes[from].core.barrier
+	a := w.nodes[from].core.viewChange
 	b := w.nodes[to].core
 	raw := string(a.AppendSection(nil))
 	seen := &w.rows[from*len(w.nodes)+to]
@@ -366,8 +366,8 @@ func (w *world) saved(i int) bool {
 
 // learn passes a node's view to another node, if it replaces that node's view.
 func (w *world) learn(from, to int) bool {
-	v, _ := w.nodes[from].core.barrier.View()
-	if !v.ID().Replaces(w.nodes[to].core.barrier.ViewID()) {
+	v, _ := w.nodes[from].core.viewChange.View()
+	if !v.ID().Replaces(w.nodes[to].core.viewChange.ViewID()) {
 		return false
 	}
 
@@ -410,7 +410,7 @@ func (w *world) settle() {
 
 		same := true
 		for _, n := range w.nodes {
-			active := !n.core.barrier.Wedged() && n.core.rank >= 0
+			active := !n.core.viewChange.Wedged() && n.core.rank >= 0
 			inFullView := active && len(n.core.view.Members) == len(w.nodes)
 			same = same && inFullView && n.core.viewID == w.nodes[0].core.viewID
 		}
@@ -508,7 +508,7 @@ func (w *world) checkDelivery(t *testing.T) {
 		}
 		if len(told) != 3*window*len(w.nodes) || !slices.Equal(told, all) {
 			w.fail(errLoss, "%v delivered %d of %d frames: %q\nmember 1 delivered %q",
-				n.core.barrier.Self(), len(told), 3*window*len(w.nodes), told, all)
+				n.core.viewChange.Self(), len(told), 3*window*len(w.nodes), told, all)
 		}
 	}
 
@@ -560,7 +560,7 @@ func TestCheckersDetectPlantedBugs(t *testing.T) {
 			}
 		}},
 		{"skips the last message of a view", errO1, func(n *node, o *Actions) {
-			if len(o.Events) > 1 && o.Events[1].View != nil && o.Events[0].View == nil && n.core.barrier.Self().Member == 1 {
+			if len(o.Events) > 1 && o.Events[1].View != nil && o.Events[0].View == nil && n.core.viewChange.Self().Member == 1 {
 				o.Events = o.Events[1:]
 			}
 		}},
@@ -602,8 +602,8 @@ func TestSendReturnsDocumentedErrors(t *testing.T) {
 		t.Errorf("send(ClassFIFO) = %v, want ErrClass", err)
 	}
 	w.nodes[0].core.settings.WindowBytes = 10
-	w.sent["\x00\x00\x00\x00\x00\x00"] = w.nodes[0].core.barrier.Self()
-	w.sent[string(make([]byte, 100))] = w.nodes[0].core.barrier.Self()
+	w.sent["\x00\x00\x00\x00\x00\x00"] = w.nodes[0].core.viewChange.Self()
+	w.sent[string(make([]byte, 100))] = w.nodes[0].core.viewChange.Self()
 	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 100)); err != nil {
 		t.Errorf("send() of a single frame larger than the window = %v, want nil", err)
 	}
@@ -708,11 +708,11 @@ func TestFramesLeftOutByViewChangeAreNotDelivered(t *testing.T) {
 	for _, i := range []int{a, b} {
 		n := w.nodes[i]
 		if n.core.view.Number != 2 || n.core.rank < 0 {
-			t.Fatalf("%v is in %v, want it to be a member of view 2", n.core.barrier.Self(), n.core.viewID)
+			t.Fatalf("%v is in %v, want it to be a member of view 2", n.core.viewChange.Self(), n.core.viewID)
 		}
 		for _, e := range n.log {
 			if e.View == nil && e.From.Member == c+1 {
-				t.Errorf("%v delivered %q, which the view change had left out", n.core.barrier.Self(), e.Body)
+				t.Errorf("%v delivered %q, which the view change had left out", n.core.viewChange.Self(), e.Body)
 			}
 		}
 	}
@@ -743,7 +743,7 @@ func TestOnlyOneMemberRetransmitsMissingFrame(t *testing.T) {
 			for i := range 3 {
 				w.saveAndPublish(i, 0, 1, 2)
 			}
-			if i := w.nodes[0].core; i.view.Number == 1 && !i.barrier.Wedged() {
+			if i := w.nodes[0].core; i.view.Number == 1 && !i.viewChange.Wedged() {
 				i.propose()
 				w.act(0)
 			}
@@ -892,8 +892,8 @@ func TestRestartedMemberBuffersFramesOfNextView(t *testing.T) {
 	w.crash(1)
 	c := w.nodes[1].core
 	l := message{
-		from:  w.nodes[0].core.barrier.Self(),
-		view:  viewchange.ViewID{Origin: c.barrier.ViewID().Origin, Number: c.barrier.ViewID().Number + 1},
+		from:  w.nodes[0].core.viewChange.Self(),
+		view:  viewchange.ViewID{Origin: c.viewChange.ViewID().Origin, Number: c.viewChange.ViewID().Number + 1},
 		seq:   1,
 		class: fabric.ClassAgreed,
 	}

@@ -15,7 +15,7 @@ func (c *core) advance() {
 	// Admitting a frame can advance a view change, and a new view can make queued frames admissible,
 	// so repeat both until nothing moves.
 	for {
-		o := c.barrier.Take()
+		o := c.viewChange.Take()
 		if o.Save != nil {
 			c.output.Save = o.Save
 		}
@@ -33,7 +33,7 @@ func (c *core) advance() {
 
 	c.deliver()
 	c.dropStable()
-	c.sendRepairs(c.barrier.Repairs())
+	c.sendRepairs(c.viewChange.Repairs())
 }
 
 // less reports whether a is delivered before b within a view.
@@ -72,8 +72,8 @@ func (c *core) deliver() {
 		return
 	}
 
-	upTo := c.barrier.Barrier()
-	safeUpTo := c.barrier.Safe()
+	upTo := c.viewChange.Barrier()
+	safeUpTo := c.viewChange.Safe()
 	for {
 		s := c.nextDeliverable(nil)
 		if s == nil {
@@ -100,7 +100,7 @@ func (c *core) deliver() {
 		// With lookahead, the barrier can pass a local frame that no other member has seen. Delivery
 		// tells the sender that the frame will survive it, so wait for a majority (invariant O4).
 		isOwn := s == &c.streams[c.rank]
-		if isOwn && !c.barrier.AtMajority(m.seq) {
+		if isOwn && !c.viewChange.AtMajority(m.seq) {
 			return
 		}
 
@@ -121,7 +121,7 @@ func (c *core) deliveredUpTo() fabric.Timestamp {
 	}
 
 	// The barrier may have passed a frame that is still waiting for acknowledgements.
-	upTo := c.barrier.Barrier()
+	upTo := c.viewChange.Barrier()
 	if s := c.nextDeliverable(nil); s != nil {
 		if next := s.next().timestamp; !upTo.Before(next) {
 			return TimestampBefore(next)
@@ -172,7 +172,7 @@ func (c *core) install(in *viewchange.Installed) {
 	c.viewID = in.View.ID()
 	c.rank = -1
 	if in.Member {
-		c.rank, _ = c.rankOf(c.barrier.Self())
+		c.rank, _ = c.rankOf(c.viewChange.Self())
 	}
 
 	c.streams = make([]stream, len(in.View.Members))
@@ -211,7 +211,7 @@ func (c *core) dropStable() {
 			continue
 		}
 
-		stable := c.barrier.Stable(i)
+		stable := c.viewChange.Stable(i)
 		n := 0
 		for n < s.delivered && s.messages[n].seq <= stable {
 			s.bytes -= len(s.messages[n].body)

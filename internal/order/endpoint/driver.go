@@ -146,8 +146,8 @@ func (s *Driver) Row(now Instant, row *fabric.Row) error {
 // takeRow processes a row received from a peer. direct is true for the peer's own row and false for
 // a forwarded row.
 func (s *Driver) takeRow(now Instant, from fabric.MemberID, row *fabric.Row, direct bool) error {
-	b := s.endpoint.core.barrier
-	was := b.Revision()
+	vc := s.endpoint.core.viewChange
+	was := vc.Revision()
 	newer, err := s.endpoint.Row(now, row, direct)
 	if err != nil || !newer {
 		return err // Each version is forwarded only once, so a flood ends.
@@ -155,7 +155,7 @@ func (s *Driver) takeRow(now Instant, from fabric.MemberID, row *fabric.Row, dir
 
 	// Members derive the forwarding tree from the rows, so a row that may change the tree cannot rely
 	// on it.
-	flood := b.Revision() != was && b.PartlyCut()
+	flood := vc.Revision() != was && vc.PartlyCut()
 	s.forwardRow(from, row, flood)
 	return nil
 }

@@ -60,7 +60,7 @@ type Endpoint struct {
 	retryAt         time.Duration // time of the next retransmission, or never
 
 	peers         []*peer
-	peersRevision uint64 // revision of the barrier's peer list that detector and peers reflect
+	peersRevision uint64 // revision of the view change's peer list that detector and peers reflect
 
 	// These maps include non-members, which may join later.
 	up            map[fabric.MemberID]bool          // links that the port reports as up
@@ -123,7 +123,7 @@ func New(cfg Config, saved []byte, now Instant) (*Endpoint, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := viewchange.NewDetector(cfg.Detector, cfg.Self, c.barrier.Config(), now.Mono)
+	d, err := viewchange.NewDetector(cfg.Detector, cfg.Self, c.viewChange.Config(), now.Mono)
 	if err != nil {
 		return nil, err
 	}
@@ -145,28 +145,28 @@ func New(cfg Config, saved []byte, now Instant) (*Endpoint, error) {
 	}
 
 	e.updatePeers()
-	c.barrier.SetHeartbeat(e.pace.heartbeat)
+	c.viewChange.SetHeartbeat(e.pace.heartbeat)
 	e.schedule()
 	return e, nil
 }
 
 // ViewChange returns the state machine that changes the views. The caller may query it, but all inputs
 // must go through the Endpoint.
-func (e *Endpoint) ViewChange() *viewchange.Core { return e.core.barrier }
+func (e *Endpoint) ViewChange() *viewchange.Core { return e.core.viewChange }
 
-// updatePeers synchronizes the peers and the failure detector with the barrier's peer list.
+// updatePeers synchronizes the peers and the failure detector with the view change's peer list.
 func (e *Endpoint) updatePeers() {
-	b := e.core.barrier
-	if b.PeersRevision() == e.peersRevision {
+	vc := e.core.viewChange
+	if vc.PeersRevision() == e.peersRevision {
 		return
 	}
 
 	old := e.peers
 	e.peers = nil
-	e.peersRevision = b.PeersRevision()
-	e.detector.SetMembers(e.now.Mono, b.Config(), b.Peers()...)
+	e.peersRevision = vc.PeersRevision()
+	e.detector.SetMembers(e.now.Mono, vc.Config(), vc.Peers()...)
 
-	for _, id := range b.Peers() {
+	for _, id := range vc.Peers() {
 		if i := slices.IndexFunc(old, func(p *peer) bool { return p.id == id }); i >= 0 {
 			e.peers = append(e.peers, old[i])
 		} else {
@@ -188,7 +188,7 @@ func (e *Endpoint) setNow(now Instant) {
 	now.Mono = max(now.Mono, e.now.Mono)
 	e.now = now
 	e.clock.read(&now)
-	e.core.barrier.SetNow(now.Clock.Nanos)
+	e.core.viewChange.SetNow(now.Clock.Nanos)
 }
 
 // Send sends a copy of body as an agreed or safe frame to all members of the view, including the
@@ -204,7 +204,7 @@ func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint6
 // SendWhileFull is like Send, but also sends while the event queue is full.
 func (e *Endpoint) SendWhileFull(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	e.setNow(now)
-	opensTurn := !e.core.barrier.InTurn()
+	opensTurn := !e.core.viewChange.InTurn()
 	seq, err = e.core.send(now.Clock.Nanos, class, body)
 	if err != nil {
 		return 0, err
@@ -297,12 +297,12 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 
 	// Most rows repeat the previous section.
 	raw, ok := fabric.FindSection(row.Sections, sectionid.Barrier)
-	if !ok || e.core.barrier.HasRow(row.Owner, row.Incarnation, &raw) {
+	if !ok || e.core.viewChange.HasRow(row.Owner, row.Incarnation, &raw) {
 		return true, nil
 	}
 
 	err = e.applySection(p, row, &raw)
-	e.detector.SetHeartbeat(row.Owner, e.core.barrier.PeerHeartbeat(row.Owner))
+	e.detector.SetHeartbeat(row.Owner, e.core.viewChange.PeerHeartbeat(row.Owner))
 	e.Blame(row.Owner, err)
 	return true, err
 }
@@ -318,7 +318,7 @@ func (e *Endpoint) isForeign(row *fabric.Row) bool {
 	}
 
 	view, known := viewchange.SectionView(&raw)
-	return known && e.core.barrier.IsForeign(view)
+	return known && e.core.viewChange.IsForeign(view)
 }
 
 // applySection passes the section of a peer's newest row to the core, unless its timestamps are too
@@ -373,7 +373,7 @@ func (e *Endpoint) Suspect(now Instant, peer fabric.MemberID) {
 // path, because the port may need seconds to report the loss of those on the former one.
 func (e *Endpoint) Rerouted(now Instant, peer fabric.MemberID) {
 	e.setNow(now)
-	if e.core.barrier.Wedged() {
+	if e.core.viewChange.Wedged() {
 		e.core.repair(peer)
 	} else {
 		e.core.resend(peer, e.core.rank, MaxWindow)
@@ -523,17 +523,17 @@ func (e *Endpoint) needsForwarding(to []fabric.MemberID) bool {
 		return false
 	}
 	for _, id := range to {
-		if !e.core.barrier.Hears(id, e.cfg.Self) {
+		if !e.core.viewChange.Hears(id, e.cfg.Self) {
 			return true
 		}
 	}
 	return false
 }
 
-// suspectsStale reports whether the detector or the barrier has changed since updateSuspects last
+// suspectsStale reports whether the detector or the view change has changed since updateSuspects last
 // consulted them.
 func (e *Endpoint) suspectsStale() bool {
-	return e.detector.Changes() != e.detectorChanges || e.core.barrier.Revision() != e.revision
+	return e.detector.Changes() != e.detectorChanges || e.core.viewChange.Revision() != e.revision
 }
 
 // updateSuspects passes changes in the failure detector's state to the core.
@@ -542,15 +542,15 @@ func (e *Endpoint) updateSuspects() {
 		return
 	}
 
-	b := e.core.barrier
+	vc := e.core.viewChange
 	e.detectorChanges = e.detector.Changes()
-	e.revision = b.Revision()
+	e.revision = vc.Revision()
 	e.suspectsDueAt = e.now.Mono + e.cfg.Heartbeat
 
-	suspects := e.detector.Suspects(b.Hears)
-	_, member := b.View()
+	suspects := e.detector.Suspects(vc.Hears)
+	_, member := vc.View()
 	tooFullToJoin := e.core.full && !member
-	if tooFullToJoin || e.withdrawn || b.DiskStalled() {
+	if tooFullToJoin || e.withdrawn || vc.DiskStalled() {
 		// A member with a full event queue or a stalled disk would block the group, so it suspects
 		// itself to stay out of the view.
 		suspects = []fabric.MemberID{e.cfg.Self}
@@ -564,7 +564,7 @@ func (e *Endpoint) updateSuspects() {
 
 	if !slices.Equal(expelled, e.expelled) {
 		e.expelled = expelled
-		b.SetExpelled(expelled)
+		vc.SetExpelled(expelled)
 	}
 	if !slices.Equal(suspects, e.suspects) {
 		e.suspects = suspects
@@ -617,7 +617,7 @@ func (e *Endpoint) resend() {
 // interval. Each sender waits in proportion to its position in the view, so that they do not all
 // send at once.
 func (e *Endpoint) sendViews() {
-	v, member := e.core.barrier.View()
+	v, member := e.core.viewChange.View()
 	rank := slices.IndexFunc(v.Members, func(m viewchange.Instance) bool { return m.Member == e.cfg.Self })
 	if !member || rank < 0 {
 		rank = len(v.Members) // Non-members go last.
@@ -626,7 +626,7 @@ func (e *Endpoint) sendViews() {
 
 	for _, p := range e.peers {
 		switch {
-		case !e.core.barrier.Behind(p.id):
+		case !e.core.viewChange.Behind(p.id):
 			p.isBehind = false
 		case !p.isBehind:
 			// The peer usually learns the view from the rows, so give it time.
@@ -648,7 +648,7 @@ func (e *Endpoint) updateHeartbeat() {
 	}
 	if beat != e.pace.heartbeat {
 		e.pace.heartbeat = beat
-		e.core.barrier.SetHeartbeat(beat)
+		e.core.viewChange.SetHeartbeat(beat)
 		// Publish now, so that peers learn the new interval before they miss a heartbeat.
 		e.pace.publishedAt = e.now.Mono - beat
 	}
@@ -675,7 +675,7 @@ const lookaheadHeartbeats = 3
 func (e *Endpoint) lookahead() time.Duration {
 	// A member that is likely to send next uses none. Its frame would otherwise get a timestamp as
 	// late as the other members' promises, and would have to wait for their responses.
-	if e.cfg.DisableLookahead || e.now.Mono < e.pace.sendsUntil || e.core.barrier.SentLast() {
+	if e.cfg.DisableLookahead || e.now.Mono < e.pace.sendsUntil || e.core.viewChange.SentLast() {
 		return 0
 	}
 	return lookaheadHeartbeats * e.cfg.IdleHeartbeat
@@ -698,7 +698,7 @@ func (e *Endpoint) schedule() {
 
 	// Stall checks need a timer only while some peer is blocking progress.
 	checkAt := e.stallsCheckedAt + e.stallCheckEvery()
-	if checkAt < at && e.core.barrier.AnyBlocks() {
+	if checkAt < at && e.core.viewChange.AnyBlocks() {
 		at = checkAt
 	}
 

@@ -49,7 +49,7 @@ func TestTimestampBeyondMaxClockSkewIsRejected(t *testing.T) {
 		if len(a.Faults) != 1 || a.Faults[0].Member != 2 || !slices.Equal(e.suspects, []fabric.MemberID{2}) {
 			t.Errorf("logical=%v: faults %v, suspects %v, want only member 2", logical, a.Faults, e.suspects)
 		}
-		if b := e.core.barrier.Barrier(); b.Time > now.Clock.Nanos+int64(time.Second) {
+		if b := e.core.viewChange.Barrier(); b.Time > now.Clock.Nanos+int64(time.Second) {
 			t.Errorf("logical=%v: the barrier is %v ahead of the clock", logical, time.Duration(b.Time-now.Clock.Nanos))
 		}
 		l.timestamp.Time--
@@ -149,7 +149,7 @@ func TestIdleMemberSendsHeartbeatsLessOften(t *testing.T) {
 	if n := published(500 * time.Millisecond); n < 12 || n > 20 {
 		t.Errorf("%d rows in half a second after a message with IdleAfter=100ms, want 14", n)
 	}
-	if n := c.members[2].core.barrier.Self(); n.Generation != 1 || c.err != nil {
+	if n := c.members[2].core.viewChange.Self(); n.Generation != 1 || c.err != nil {
 		t.Errorf("%v, %v", n, c.err)
 	}
 }
@@ -229,7 +229,7 @@ func TestForgedIncarnationDoesNotSilenceMember(t *testing.T) {
 	hears("forged relayed row", row(math.MaxUint64, 1), false, true)
 	hears("direct row", row(real, 1000), true, true)
 	hears("next direct row", row(real, 1001), true, true)
-	if !e.core.barrier.KnowsView(2) {
+	if !e.core.viewChange.KnowsView(2) {
 		t.Error("KnowsView(2) = false after member 2 sent its own row")
 	}
 	hears("direct row with the highest incarnation", row(math.MaxUint64, 1), true, true)

@@ -67,12 +67,12 @@ func (e *Endpoint) follow(seq uint64, opensTurn bool) {
 // checkProbe expels the members that have kept the probe waiting for too long.
 func (e *Endpoint) checkProbe() {
 	p := &e.probe
-	b := e.core.barrier
+	vc := e.core.viewChange
 	now := e.now.Mono
 	if p.seq == 0 {
 		return
 	}
-	if p.view != e.core.viewID || b.Wedged() {
+	if p.view != e.core.viewID || vc.Wedged() {
 		*p = probe{}
 		return
 	}
@@ -85,7 +85,7 @@ func (e *Endpoint) checkProbe() {
 	}
 
 	if p.majorityAt == 0 {
-		if !b.AtMajority(p.seq) {
+		if !vc.AtMajority(p.seq) {
 			if now >= e.probeDueAt() {
 				p.movedAt = e.majorityMovedAt(p.seq)
 			}
@@ -96,7 +96,7 @@ func (e *Endpoint) checkProbe() {
 		p.stalled = false
 	}
 
-	laggards := b.Laggards(p.seq, p.timestamp)
+	laggards := vc.Laggards(p.seq, p.timestamp)
 	if len(laggards) > 0 && now < e.probeDueAt() {
 		return
 	}
@@ -109,7 +109,7 @@ func (e *Endpoint) checkProbe() {
 	// A former leader that returns from a pause has stale messages to send, and poor links. It must not
 	// expel its successor. The probing goes on, because the leader may lose that protection. It moves to
 	// the latest frame, which the leader lacks too, and which may have failed to reach others.
-	last := b.Received(e.core.rank)
+	last := vc.Received(e.core.rank)
 	if slices.Contains(laggards, e.leader) {
 		e.moveProbe(last)
 		return
@@ -136,7 +136,7 @@ func (e *Endpoint) moveProbe(seq uint64) {
 	p.timestamp = e.core.lastSent
 	p.sentAt = p.latestAt
 	p.majorityAt = 0
-	if e.core.barrier.AtMajority(seq) {
+	if e.core.viewChange.AtMajority(seq) {
 		p.majorityAt = e.now.Mono
 	}
 }
@@ -208,7 +208,7 @@ func (e *Endpoint) addStalled(suspects []fabric.MemberID) (all, expelled []fabri
 
 		// With turns, one suspicion keeps a member out. A slow member is better than no view at all.
 		remains := func(id fabric.MemberID) bool { return id != p.id && !slices.Contains(suspects, id) }
-		if e.cfg.Turns && !e.core.barrier.IsMajority(remains) {
+		if e.cfg.Turns && !e.core.viewChange.IsMajority(remains) {
 			continue
 		}
 

@@ -99,7 +99,7 @@ func TestMemberThatLagsWithinTurnIsExpelledBeforeWindowIsFull(t *testing.T) {
 			}
 
 			c.pass(tc.patience - 5*time.Millisecond)
-			if m.core.barrier.Wedged() || !c.allInView() {
+			if m.core.viewChange.Wedged() || !c.allInView() {
 				t.Fatalf("member 3 was expelled in less than %v", tc.patience)
 			}
 			m.awaitView(t, viewChangeTime, 1, 2)

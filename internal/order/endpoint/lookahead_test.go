@@ -74,7 +74,7 @@ func (c *timed) sendFor(length, pause time.Duration, senders int) {
 	for end := c.net.Now() + length; c.net.Now() < end; c.net.Advance(time.Duration(c.r.Int64N(int64(pause)))) {
 		m := c.members[c.r.IntN(senders)]
 		c.number++
-		c.sentAt[name(m.core.barrier.Self(), c.number)], c.lastAt[m.id] = c.net.Now(), c.net.Now()
+		c.sentAt[name(m.core.viewChange.Self(), c.number)], c.lastAt[m.id] = c.net.Now(), c.net.Now()
 		c.until(time.Second, func() bool { return m.send(fabric.ClassAgreed, c.number) == nil })
 	}
 	c.net.Advance(10 * oneWay)
@@ -159,7 +159,7 @@ func TestTimestampsDoNotDriftAheadAcrossViewChanges(t *testing.T) {
 		}
 	}
 	most := lookaheadHeartbeats * Config{}.withDefaults().IdleHeartbeat
-	if by := time.Duration(c.members[0].core.barrier.Barrier().Time) - startTime - c.net.Now(); by > most {
+	if by := time.Duration(c.members[0].core.viewChange.Barrier().Time) - startTime - c.net.Now(); by > most {
 		t.Errorf("the barrier is %v ahead of the clocks, want at most %v", by, most)
 	}
 }

@@ -283,7 +283,7 @@ func TestMajorityContinuesInCompletePartition(t *testing.T) {
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {4, 5}})
 	three := func() bool {
 		for _, m := range c.members[:3] {
-			if len(m.core.view.Members) != 3 || m.core.barrier.Wedged() || m.core.rank < 0 {
+			if len(m.core.view.Members) != 3 || m.core.viewChange.Wedged() || m.core.rank < 0 {
 				return false
 			}
 		}

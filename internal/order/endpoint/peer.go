@@ -65,5 +65,5 @@ func (e *Endpoint) Restarted(id fabric.MemberID) {
 		p.directVersion = 0
 		p.earlierVersions = [2]uint64{}
 	}
-	e.core.barrier.ForgetRow(id)
+	e.core.viewChange.ForgetRow(id)
 }

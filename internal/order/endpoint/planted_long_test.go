@@ -29,7 +29,7 @@ func TestRandomFaultSimulationDetectsPlantedBugs(t *testing.T) {
 				for {
 					s := k.nextDeliverable(nil)
 					own := k.rank >= 0 && s == &k.streams[k.rank]
-					if !own || k.barrier.Barrier().Before(s.messages[s.delivered].timestamp) {
+					if !own || k.viewChange.Barrier().Before(s.messages[s.delivered].timestamp) {
 						break
 					}
 					k.deliverNext(s, false)

@@ -38,17 +38,17 @@ const maxBackoff = 5
 // propose starts a ballot if it is the local member's turn.
 func (e *Endpoint) propose() {
 	p := &e.proposer
-	b := e.core.barrier
+	vc := e.core.viewChange
 	now := e.now.Mono
 
 	due := p.dueAt != 0 && now >= p.dueAt
-	if b.Revision() == p.revision && !due {
+	if vc.Revision() == p.revision && !due {
 		return
 	}
-	p.revision = b.Revision()
+	p.revision = vc.Revision()
 
 	// The ballot of an isolated member could not finish, and would only preempt those of others.
-	exclude, wanted := b.WantsChange()
+	exclude, wanted := vc.WantsChange()
 	if !wanted || e.isIsolated(e.suspects) {
 		p.wanted = false
 		p.dueAt = 0
@@ -57,7 +57,7 @@ func (e *Endpoint) propose() {
 
 	// The turns start again whenever a different change is needed, but the attempts count until a view
 	// is decided.
-	id := b.ViewID()
+	id := vc.ViewID()
 	if !p.wanted || p.view != id || !slices.Equal(p.excluded, exclude) {
 		if p.view != id {
 			p.attempts = 0
@@ -72,7 +72,7 @@ func (e *Endpoint) propose() {
 	}
 
 	// A ballot that advances gets more time, whoever leads it.
-	if progress := b.Progress(); progress != p.progress {
+	if progress := vc.Progress(); progress != p.progress {
 		p.progress = progress
 		p.progressAt = now
 		e.pace.activeAt = now
@@ -96,7 +96,7 @@ func (e *Endpoint) startBallot(exclude []fabric.MemberID) {
 	p.proposals++
 	p.proposed = true
 	p.attempts = min(p.attempts+1, maxBackoff)
-	p.progress = e.core.barrier.Progress()
+	p.progress = e.core.viewChange.Progress()
 	p.progressAt = e.now.Mono
 	p.wantedSince = e.now.Mono
 	p.jitter = e.random.Float64()
@@ -108,7 +108,7 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 	p := &e.proposer
 	turn := time.Duration(e.proposerRank(exclude)) * e.cfg.ProposeStagger
 
-	owner, running := e.core.barrier.Ballot()
+	owner, running := e.core.viewChange.Ballot()
 	if !running {
 		if e.voterMissing(exclude) {
 			// A view without that voter would soon have to be replaced by one that includes it.
@@ -125,7 +125,7 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 
 	// No backoff applies to the first attempt at excluding a member for which the ballot waits.
 	patience := e.cfg.BallotTimeout
-	if p.proposed || e.core.barrier.Excludes(exclude) {
+	if p.proposed || e.core.viewChange.Excludes(exclude) {
 		patience <<= p.attempts
 	}
 
@@ -136,7 +136,7 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 // proposerRank returns the local member's position among the voters that are neither excluded nor
 // suspected.
 func (e *Endpoint) proposerRank(exclude []fabric.MemberID) (n int) {
-	for _, id := range e.core.barrier.Voters() {
+	for _, id := range e.core.viewChange.Voters() {
 		if id < e.cfg.Self && !slices.Contains(exclude, id) && !slices.Contains(e.suspects, id) {
 			n++
 		}
@@ -147,7 +147,7 @@ func (e *Endpoint) proposerRank(exclude []fabric.MemberID) (n int) {
 // voterMissing reports whether an unsuspected voter has not yet published the current view, because
 // it is still starting or is lagging.
 func (e *Endpoint) voterMissing(exclude []fabric.MemberID) bool {
-	return slices.ContainsFunc(e.core.barrier.Voters(), func(id fabric.MemberID) bool {
-		return !slices.Contains(exclude, id) && !slices.Contains(e.suspects, id) && !e.core.barrier.KnowsView(id)
+	return slices.ContainsFunc(e.core.viewChange.Voters(), func(id fabric.MemberID) bool {
+		return !slices.Contains(exclude, id) && !slices.Contains(e.suspects, id) && !e.core.viewChange.KnowsView(id)
 	})
 }

@@ -74,9 +74,9 @@ func newReconfiguringCluster(t testing.TB, n int, seed uint64, follow bool) *rec
 				c.viewsSent++
 			}
 		}
-		now := m.core.barrier.Barrier()
+		now := m.core.viewChange.Barrier()
 		if now.Before(c.barriers[m]) {
-			c.fail(errB2, "%v: the barrier moved back from %v to %v", m.core.barrier.Self(), c.barriers[m], now)
+			c.fail(errB2, "%v: the barrier moved back from %v to %v", m.core.viewChange.Self(), c.barriers[m], now)
 		}
 		c.barriers[m] = now
 	}
@@ -200,7 +200,7 @@ func (c *reconfiguringCluster) converged() bool {
 	want := c.members[last.Voters[0]-1].core
 	for _, id := range ids(&last) {
 		m := c.members[id-1]
-		if m.driver == nil || m.core.barrier.Wedged() {
+		if m.driver == nil || m.core.viewChange.Wedged() {
 			return false
 		}
 
@@ -292,8 +292,8 @@ func (c *reconfiguringCluster) state() (s string) {
 		if c.applied[i] >= 0 && m.driver != nil {
 			e := m.driver.endpoint
 			s += fmt.Sprintf("\n%v: %v, member %v, wedged %v, config %+v, suspects %v, peers %v, proposer %+v",
-				m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(),
-				m.core.barrier.Config(), e.suspects, m.core.barrier.Peers(), e.proposer)
+				m.core.viewChange.Self(), m.core.viewID, m.core.rank >= 0, m.core.viewChange.Wedged(),
+				m.core.viewChange.Config(), e.suspects, m.core.viewChange.Peers(), e.proposer)
 		}
 	}
 	return s

@@ -25,15 +25,15 @@ type rowForward struct {
 // forwardRow forwards a member's new row along the forwarding tree. If all is true, the row is also
 // flooded to every reachable peer except the one it came from. See viewchange.Core.PartlyCut.
 func (s *Driver) forwardRow(from fabric.MemberID, row *fabric.Row, all bool) {
-	b := s.endpoint.core.barrier
-	forwards := b.Forwards()
+	vc := s.endpoint.core.viewChange
+	forwards := vc.Forwards()
 	for _, p := range s.endpoint.peers {
 		if p.id == row.Owner || p.id == from {
 			continue
 		}
 
 		// The tree may lead through a faulty member, so all help a peer that waits for the row's owner.
-		flooded := (all || b.SuspectsMember(p.id, row.Owner)) && s.endpoint.up[p.id]
+		flooded := (all || vc.SuspectsMember(p.id, row.Owner)) && s.endpoint.up[p.id]
 		if !flooded && !slices.Contains(forwards, viewchange.Forward{Origin: row.Owner, To: p.id}) {
 			continue
 		}

@@ -69,13 +69,13 @@ func (c *core) buffer(via fabric.MemberID, m message) error {
 	if !c.expects(m.from, m.view) {
 		return nil
 	}
-	if m.relayed && !c.barrier.AcceptsForwarded(m.from.Member) {
+	if m.relayed && !c.viewChange.AcceptsForwarded(m.from.Member) {
 		return nil
 	}
 
 	if m.view == c.viewID {
 		k, _ := c.rankOf(m.from)
-		if k == c.rank || m.seq <= c.barrier.Received(k) {
+		if k == c.rank || m.seq <= c.viewChange.Received(k) {
 			return nil // duplicate
 		}
 	} else if m.relayed || m.from.Member != via {
@@ -124,7 +124,7 @@ func (c *core) queueFor(from viewchange.Instance, view viewchange.ViewID) (*reor
 func (c *core) offer() (progressed bool) {
 	// A view change completes only when the remaining members have the same frames, so it overrides
 	// back-pressure. Wedged members send nothing new, which bounds the excess.
-	if c.full && !c.barrier.Wedged() {
+	if c.full && !c.viewChange.Wedged() {
 		progressed = c.offerInTurn()
 	} else {
 		for i := range c.reorder {
@@ -151,7 +151,7 @@ func (c *core) offer() (progressed bool) {
 func (c *core) offerQueue(q *reorderQueue, n int) int {
 	// The size of the sender's stream is limited (invariant O5), except during a view change.
 	rank, member := c.rankOf(q.from)
-	limited := member && q.view == c.viewID && !c.barrier.Wedged()
+	limited := member && q.view == c.viewID && !c.viewChange.Wedged()
 
 	for i := range n {
 		m := &q.messages[i]
@@ -159,7 +159,7 @@ func (c *core) offerQueue(q *reorderQueue, n int) int {
 			return i // dropStable makes room when retained frames have reached all members.
 		}
 
-		verdict, err := c.barrier.Frame(m.from, m.view, m.seq, m.timestamp)
+		verdict, err := c.viewChange.Frame(m.from, m.view, m.seq, m.timestamp)
 		if err != nil && !m.relayed { // the origin of a forwarded frame can be forged
 			c.output.Faults = append(c.output.Faults, Fault{Member: m.from.Member, Err: err})
 		}
@@ -178,7 +178,7 @@ func (c *core) offerQueue(q *reorderQueue, n int) int {
 // admit adds a frame that viewchange.Core has admitted to its sender's stream.
 func (c *core) admit(m *message) {
 	rank, _ := c.memberRank(m.from.Member)
-	m.waitsFor = c.barrier.SlowestMember(m.timestamp)
+	m.waitsFor = c.viewChange.SlowestMember(m.timestamp)
 	c.streams[rank].add(*m)
 
 	// The sender cannot deliver its frame until the rows of a majority acknowledge it.

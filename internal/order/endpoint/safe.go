@@ -72,12 +72,12 @@ func (e *Endpoint) HeldBackBy(now Instant, id fabric.MemberID) {
 // nil. A view change has its own limits, and with turns the sender expels a member before it has a backlog.
 func (c *core) waitingSafe() *message {
 	s := c.nextDeliverable(nil)
-	if s == nil || c.barrier.Wedged() || c.settings.Turns {
+	if s == nil || c.viewChange.Wedged() || c.settings.Turns {
 		return nil
 	}
 
 	m := s.next()
-	if m.class != fabric.ClassSafe || c.barrier.Barrier().Before(m.timestamp) {
+	if m.class != fabric.ClassSafe || c.viewChange.Barrier().Before(m.timestamp) {
 		return nil
 	}
 	return m
@@ -103,7 +103,7 @@ func (c *core) countLacked(id fabric.MemberID, origin int, t fabric.Timestamp) (
 
 	for k := range c.streams[origin].messages {
 		m := &c.streams[origin].messages[k]
-		if c.barrier.Lacks(rank, origin, m.seq) {
+		if c.viewChange.Lacks(rank, origin, m.seq) {
 			n++
 		}
 		if !m.timestamp.Before(t) {

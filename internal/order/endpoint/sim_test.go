@@ -265,8 +265,8 @@ var _ fabric.Handler = (*member)(nil)
 
 func (m *member) send(class fabric.Class, number uint64) error {
 	m.ready()
-	body := name(m.core.barrier.Self(), number)
-	m.c.sent[body] = m.core.barrier.Self()
+	body := name(m.core.viewChange.Self(), number)
+	m.c.sent[body] = m.core.viewChange.Self()
 	_, err := m.driver.endpoint.Send(m.now(), class, []byte(body))
 	if err != nil {
 		delete(m.c.sent, body)
@@ -279,7 +279,7 @@ func (m *member) send(class fabric.Class, number uint64) error {
 // allInView reports whether all members belong to the same view.
 func (c *cluster) allInView() bool {
 	for _, m := range c.members {
-		active := m.driver != nil && !m.core.barrier.Wedged() && m.core.rank >= 0
+		active := m.driver != nil && !m.core.viewChange.Wedged() && m.core.rank >= 0
 		inFullView := active && len(m.core.view.Members) == len(c.members)
 		if !inFullView || m.core.viewID != c.members[0].core.viewID {
 			return false
@@ -421,7 +421,7 @@ func (c *cluster) checkRecovery(most time.Duration) {
 				return !errors.Is(err, ErrBusy)
 			})
 			if !admitted || err != nil {
-				c.fail(errV2, "%v cannot send: %v", m.core.barrier.Self(), err)
+				c.fail(errV2, "%v cannot send: %v", m.core.viewChange.Self(), err)
 				return
 			}
 		}
@@ -446,7 +446,7 @@ func (c *cluster) dump() string {
 	for _, m := range c.members {
 		e := m.driver.endpoint
 		fmt.Fprintf(&b, "\n%v: %v, member %v, wedged %v, suspects %v, proposer %+v, %d delivered in this view",
-			m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(),
+			m.core.viewChange.Self(), m.core.viewID, m.core.rank >= 0, m.core.viewChange.Wedged(),
 			e.suspects, e.proposer, len(m.inView))
 	}
 	return b.String()

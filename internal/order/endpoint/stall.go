@@ -126,7 +126,7 @@ func (e *Endpoint) trustsMajorityWithout(absent fabric.MemberID) bool {
 	}
 
 	// With turns, e.suspects omits the stalled peers that a majority needs.
-	return e.core.barrier.IsMajority(func(id fabric.MemberID) bool {
+	return e.core.viewChange.IsMajority(func(id fabric.MemberID) bool {
 		p := e.peer(id)
 		stalled := p != nil && p.stall.suspected(e.now.Mono)
 		return id != absent && !stalled && !slices.Contains(e.suspects, id)
@@ -144,7 +144,7 @@ func (e *Endpoint) joinEarlySuspicions() {
 	}
 
 	for _, p := range e.peers {
-		accuses := func(by *peer) bool { return e.core.barrier.SuspectsMember(by.id, p.id) }
+		accuses := func(by *peer) bool { return e.core.viewChange.SuspectsMember(by.id, p.id) }
 		if !e.detector.Monitor(p.id).Heard && slices.ContainsFunc(e.peers, accuses) {
 			e.detector.Suspect(e.now.Mono, p.id)
 		}
@@ -155,14 +155,14 @@ func (e *Endpoint) joinEarlySuspicions() {
 // true, all measurements start again.
 func (e *Endpoint) checkStall(p *peer, late bool) {
 	s := &p.stall
-	b := e.core.barrier
+	vc := e.core.viewChange
 	now := e.now.Mono
 
 	// Time counts against a peer only while others are waiting for it. A member that holds frames back
 	// may only be waiting for itself.
-	progress := b.PeerProgress(p.id)
+	progress := vc.PeerProgress(p.id)
 	excused := late || s.suspected(now) || e.core.holdsBack()
-	if excused || progress != s.progress || !b.Blocks(p.id) {
+	if excused || progress != s.progress || !vc.Blocks(p.id) {
 		s.progress = progress
 		s.progressAt = now
 	}
@@ -197,7 +197,7 @@ func (e *Endpoint) checkLags(p *peer, restart bool) (stuck bool) {
 	idle := now-s.progressAt >= e.cfg.StallAfter/2
 
 	for k := range s.lags {
-		got, lags := e.core.barrier.Lags(p.id, k)
+		got, lags := e.core.viewChange.Lags(p.id, k)
 		l := &s.lags[k]
 
 		// Do not suspect the peer again while it is suspected, but keep retransmitting, because no
@@ -225,7 +225,7 @@ func (e *Endpoint) checkLags(p *peer, restart bool) (stuck bool) {
 			stuck = true
 		case resendDue && e.canResend(p):
 			// Begin with one frame, because the others may be waiting in the peer's reorder queue.
-			l.overdue = e.core.barrier.Received(k)
+			l.overdue = e.core.viewChange.Received(k)
 			e.resendLacked(p, k, 1)
 		}
 	}

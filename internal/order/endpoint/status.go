@@ -9,7 +9,7 @@ import (
 
 // AppendSection appends this package's section of the local row to dst. See
 // viewchange.Core.AppendSection.
-func (e *Endpoint) AppendSection(dst []byte) []byte { return e.core.barrier.AppendSection(dst) }
+func (e *Endpoint) AppendSection(dst []byte) []byte { return e.core.viewChange.AppendSection(dst) }
 
 // Idle reports whether the last input changed nothing, so that the call to Take can be deferred
 // until Deadline or the next input.
@@ -63,21 +63,21 @@ func (e *Endpoint) Awaited() (ids []fabric.MemberID) {
 		return []fabric.MemberID{e.cfg.Self}
 	}
 
-	b := e.core.barrier
-	holders := b.CutHolders(e.cfg.Self)
+	vc := e.core.viewChange
+	holders := vc.CutHolders(e.cfg.Self)
 	hasMajority := e.trustsMajority()
 	for _, p := range e.peers {
 		rank, inView := e.core.memberRank(p.id)
-		remains := inView && !b.Excludes([]fabric.MemberID{p.id})
+		remains := inView && !vc.Excludes([]fabric.MemberID{p.id})
 		if !remains && hasMajority {
 			continue
 		}
 
 		framesAreMissing := false
 		if inView {
-			_, framesAreMissing = b.Lags(p.id, rank)
+			_, framesAreMissing = vc.Lags(p.id, rank)
 		}
-		if framesAreMissing || b.Blocks(p.id) || slices.Contains(holders, p.id) {
+		if framesAreMissing || vc.Blocks(p.id) || slices.Contains(holders, p.id) {
 			ids = append(ids, p.id)
 		}
 	}

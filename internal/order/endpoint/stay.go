@@ -30,7 +30,7 @@ func (p *peer) hasRestarted() bool { return p.incarnation != p.stay.instance.Inc
 // could otherwise take turns at blocking the group.
 func (e *Endpoint) prolongSuspicions() {
 	now := e.now.Mono
-	_, running := e.core.barrier.Ballot()
+	_, running := e.core.viewChange.Ballot()
 	isToLeave := func(p *peer) bool { return p.stay.inView() && p.stall.suspected(now) }
 	excludes := running && slices.ContainsFunc(e.peers, isToLeave)
 	if !excludes && !e.keepsSuspectsOut {

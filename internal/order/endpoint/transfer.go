@@ -78,15 +78,15 @@ func (e *Endpoint) inTransit(p *peer) (seq uint64, ok bool) {
 		return 0, false
 	}
 
-	b := e.core.barrier
-	seq = b.ReceivedBy(rank, e.core.rank) + 1
-	wasSent := seq <= b.Received(e.core.rank)
+	vc := e.core.viewChange
+	seq = vc.ReceivedBy(rank, e.core.rank) + 1
+	wasSent := seq <= vc.Received(e.core.rank)
 
 	// A frame that the peer has acknowledged and then dropped needs a retransmission.
 	if !wasSent || seq <= e.transferTo(p).acked {
 		return 0, false
 	}
-	return seq, !b.IsMajority(func(id fabric.MemberID) bool { return e.hasFrame(id, seq) })
+	return seq, !vc.IsMajority(func(id fabric.MemberID) bool { return e.hasFrame(id, seq) })
 }
 
 // hasFrame reports whether a member is known to have the local member's frame seq.
@@ -95,7 +95,7 @@ func (e *Endpoint) hasFrame(id fabric.MemberID, seq uint64) bool {
 	if !inView {
 		return false
 	}
-	return rank == e.core.rank || !e.core.barrier.Lacks(rank, e.core.rank, seq)
+	return rank == e.core.rank || !e.core.viewChange.Lacks(rank, e.core.rank, seq)
 }
 
 // majorityMovedAt returns the latest time at which each member of some majority either had the local member's frame
@@ -108,7 +108,7 @@ func (e *Endpoint) majorityMovedAt(seq uint64) (latest time.Duration) {
 			return e.hasFrame(id, seq) || (p != nil && e.transferTo(p).movedAt >= at)
 		}
 
-		if at > latest && e.core.barrier.IsMajority(kept) {
+		if at > latest && e.core.viewChange.IsMajority(kept) {
 			latest = at
 		}
 	}

@@ -33,7 +33,7 @@ func dropTo(ids ...fabric.MemberID) func(from, to fabric.MemberID, f *fabric.Fra
 func (m *member) mustSend(t *testing.T) (body string) {
 	t.Helper()
 	number := uint64(len(m.c.sent))
-	body = name(m.core.barrier.Self(), number)
+	body = name(m.core.viewChange.Self(), number)
 	if err := m.send(fabric.ClassAgreed, number); err != nil {
 		t.Fatalf("member %v cannot send: %v", m.id, err)
 	}
@@ -45,7 +45,7 @@ func (m *member) openTurn(t *testing.T) {
 	t.Helper()
 	m.mustSend(t)
 	m.c.pass(time.Millisecond)
-	if m.core.barrier.Safe().Before(m.driver.endpoint.LastSent()) {
+	if m.core.viewChange.Safe().Before(m.driver.endpoint.LastSent()) {
 		t.Fatalf("member %v has not learned that its turn was granted:%s", m.id, m.c.dump())
 	}
 }
@@ -176,7 +176,7 @@ func TestReroutedRetransmitsFramesThatViewChangeWaitsFor(t *testing.T) {
 	c.drop = dropTo(2)
 	m.mustSend(t)
 	c.net.Kill(3)
-	if !c.until(time.Second, m.core.barrier.Wedged) {
+	if !c.until(time.Second, m.core.viewChange.Wedged) {
 		t.Fatalf("no view change has begun:%s", c.dump())
 	}
 	c.pass(10 * time.Millisecond)
@@ -233,7 +233,7 @@ func TestForwardedFrameOfMemberThatStaysIsIgnoredWithTurns(t *testing.T) {
 		if err := m.driver.endpoint.Frame(m.now(), 2, &f, true); err != nil {
 			t.Fatal(err)
 		}
-		if admitted := m.core.barrier.Received(2) == 1; admitted == turns {
+		if admitted := m.core.viewChange.Received(2) == 1; admitted == turns {
 			t.Errorf("Turns = %v: admitted = %v", turns, admitted)
 		}
 	}
@@ -267,7 +267,7 @@ func TestReservationIsRenewedWhileRowIsPublishedForOtherReasons(t *testing.T) {
 		for _, m := range c.members {
 			m.driver.publish(&Actions{Publish: true})
 			m.driver.endpoint.Published(m.now())
-			if !m.core.barrier.CanSend() {
+			if !m.core.viewChange.CanSend() {
 				t.Fatalf("member %v cannot send after %v", m.id, c.net.Now())
 			}
 		}

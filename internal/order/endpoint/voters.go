@@ -13,7 +13,7 @@ import (
 // ProposeVoters asks for a view with other voters. See viewchange.Core.ProposeVoters.
 func (e *Endpoint) ProposeVoters(now Instant, voters []fabric.MemberID) {
 	e.setNow(now)
-	e.core.barrier.ProposeVoters(voters)
+	e.core.viewChange.ProposeVoters(voters)
 	e.core.advance()
 	e.deadline = now.Mono // The next Take schedules the ballot.
 }
@@ -22,7 +22,7 @@ func (e *Endpoint) ProposeVoters(now Instant, voters []fabric.MemberID) {
 // or are excluded. See viewchange.Core.EndView.
 func (e *Endpoint) EndView(now Instant) {
 	e.setNow(now)
-	e.core.barrier.EndView()
+	e.core.viewChange.EndView()
 	e.deadline = now.Mono // The next Take schedules the ballot.
 }
 
@@ -36,27 +36,27 @@ const MaxInsistStalls = 4
 func (e *Endpoint) Insist(now Instant) {
 	e.setNow(now)
 	e.proposer.insistsUntil = e.now.Mono + MaxInsistStalls*e.cfg.StallAfter
-	e.core.barrier.SetInsists(true)
+	e.core.viewChange.SetInsists(true)
 }
 
 // checkInsistence ends the effect of Insist when its time is over. The heartbeats are frequent enough for that.
 func (e *Endpoint) checkInsistence() {
 	if e.now.Mono >= e.proposer.insistsUntil {
-		e.core.barrier.SetInsists(false)
+		e.core.viewChange.SetInsists(false)
 	}
 }
 
 // Trust enters a decided view. See viewchange.Core.Trust.
 func (e *Endpoint) Trust(now Instant, v *viewchange.View) {
 	e.setNow(now)
-	e.core.barrier.Trust(v)
+	e.core.viewChange.Trust(v)
 	e.core.advance()
 }
 
 // Enroll lets a newcomer vote. See viewchange.Core.Enroll.
 func (e *Endpoint) Enroll(now Instant) {
 	e.setNow(now)
-	e.core.barrier.Enroll()
+	e.core.viewChange.Enroll()
 	e.core.advance()
 }
 
