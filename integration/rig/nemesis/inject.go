@@ -82,10 +82,11 @@ func (s *Scene) Inject(ctx context.Context, steps timeline.Timeline, order []int
 		}
 	}
 
+	checkTraffic := s.expectTraffic(steps)
 	s.injecting.Go(func() {
 		defer close(in.done)
 		defer context.AfterFunc(s.closed, stop)()
-		in.err = d.play(ctx, playing, order[1:])
+		in.err = cmp.Or(d.play(ctx, playing, order[1:]), checkTraffic())
 	})
 
 	select {

@@ -2,6 +2,7 @@ package nemesis
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -12,6 +13,8 @@ import (
 
 // percent converts a probability to the unit of netns.Shape.
 const percent = 100
+
+var errNoTraffic = errors.New("no packet has entered the impaired network: check that the members use it")
 
 // A linkFault is an injection that is in force on links, or a crash, which cuts all links of its victims.
 type linkFault struct {
@@ -89,6 +92,23 @@ func (s *Scene) impair(shape netns.Shape, link timeline.Link) netns.Shape {
 		}
 	}
 	return shape
+}
+
+// expectTraffic returns a check that fails if the steps impair links, but no member has sent a packet since this call.
+// Unlike a cut, an impairment is not probed, so it would otherwise pass even if the members bypassed the network.
+func (s *Scene) expectTraffic(steps timeline.Timeline) (check func() error) {
+	impairs := func(step timeline.Step) bool { return step.Fault.OnNetwork() && !step.Fault.Cuts() }
+	if s.site == nil || s.site.Emulated == nil || !slices.ContainsFunc(steps, impairs) {
+		return func() error { return nil }
+	}
+
+	before := s.site.Emulated.Packets()
+	return func() error {
+		if s.site.Emulated.Packets() == before {
+			return errNoTraffic
+		}
+		return nil
+	}
 }
 
 // changeLinks performs simultaneous actions on the network in one step, after all earlier ones.

@@ -35,9 +35,10 @@ type Emulated struct {
 	done    chan struct{}
 	wg      sync.WaitGroup
 
-	mu    sync.Mutex
-	lines map[Link]*line
-	cuts  []Link
+	mu      sync.Mutex
+	lines   map[Link]*line
+	cuts    []Link
+	packets int
 }
 
 // NewEmulated creates a network with unimpaired links. It returns guard.ErrUnavailable if this
@@ -108,6 +109,13 @@ func (e *Emulated) Set(s Shape, links ...Link) {
 	}
 }
 
+// Packets returns the number of packets that members have sent to each other.
+func (e *Emulated) Packets() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.packets
+}
+
 // Cut cuts the given links and restores all others, which keep their Shapes. It takes effect at once
 // and never fails.
 func (e *Emulated) Cut(_ context.Context, links []Link) error {
@@ -152,6 +160,7 @@ func (e *Emulated) forward(from int, p packet, now time.Time) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.packets++
 	if slices.Contains(e.cuts, Link{from, to}) {
 		return
 	}
