@@ -116,12 +116,16 @@ PORTABLE := ./barrier/... ./fabric/... ./internal/order/... ./ordered/... ./inte
 # Packages with files that have the build tag patched.
 PATCHED  := ./cmd/etcd-dv ./internal/etcd/patch/...
 
+# Packages that export metrics. Their tests tie the code to the reference, which is compared with the release.
+METRICS   = $$(git grep -l TestMetricsReferenceIsUpToDate -- '*_test.go' | xargs dirname | sed 's|^|./|')
+
 LIST_DIRS := go list -tags e2e,long,patched -f '{{.Dir}}'
 
 check: export GOGC ?= 400
 check: ## Run the linters and check compatibility, generated code and repository rules
 	go test -count=1 ./internal/dev/archtest
-	go test -count=1 -tags apidiff -run Released ./internal/dev/released ./cmd/raftdv ./raftdv/etcdhook
+	go test -count=1 -tags apidiff -run Released ./internal/dev/released ./cmd/raftdv ./cmd/etcd-dv-patch ./raftdv/etcdhook
+	go test -count=1 -run TestMetricsReferenceIsUpToDate $(METRICS)
 	go test -C integration -count=1 -run Released ./cmd/raftdv-lab
 	go mod tidy -diff
 	@# Both runs in the root module have the same tags, so that the linter analyzes its dependencies once.

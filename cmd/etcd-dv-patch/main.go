@@ -24,6 +24,24 @@ func (l *list) Set(s string) error {
 	return nil
 }
 
+// options holds the values of the flags.
+type options struct {
+	patch.Options
+	quiet bool
+	diff  bool
+}
+
+// flags returns the flags that set o.
+func (o *options) flags() *flag.FlagSet {
+	fs := flag.NewFlagSet("etcd-dv-patch", flag.ExitOnError)
+	fs.StringVar(&o.ModFile, "out", "", "module file to write (default .build/go.mod)")
+	fs.Var((*list)(&o.Require), "require", "additional module@version for the module file; may be repeated")
+	fs.Var((*list)(&o.Replace), "replace", "additional old=new replacement for the module file; may be repeated")
+	fs.BoolVar(&o.quiet, "q", false, "print nothing unless a copy is made")
+	fs.BoolVar(&o.diff, "diff", false, "print the hooks and the diff between the server and its patched copy")
+	return fs
+}
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -36,30 +54,25 @@ func main() {
 func run(ctx context.Context, args []string) error {
 	os.Unsetenv("GOFLAGS") // GOFLAGS may select a module file other than go.mod
 
-	var o patch.Options
-	fs := flag.NewFlagSet("etcd-dv-patch", flag.ExitOnError)
-	fs.StringVar(&o.ModFile, "out", "", "module file to write (default .build/go.mod)")
-	fs.Var((*list)(&o.Require), "require", "additional module@version for the module file; may be repeated")
-	fs.Var((*list)(&o.Replace), "replace", "additional old=new replacement for the module file; may be repeated")
-	quiet := fs.Bool("q", false, "print nothing unless a copy is made")
-	diff := fs.Bool("diff", false, "print the hooks and the diff between the server and its patched copy")
+	var o options
+	fs := o.flags()
 	_ = fs.Parse(args)
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
 
-	if err := locate(ctx, &o); err != nil {
+	if err := locate(ctx, &o.Options); err != nil {
 		return err
 	}
-	r, err := patch.Generate(ctx, o)
+	r, err := patch.Generate(ctx, o.Options)
 	if err != nil {
 		return err
 	}
 
-	if *diff {
+	if o.diff {
 		return patch.WriteDiff(os.Stdout, r.Original, r.ServerDir)
 	}
-	if r.Fresh || !*quiet {
+	if r.Fresh || !o.quiet {
 		fmt.Printf("etcd server %s with the transport hook: %s\nuse: go build -modfile=%s\n",
 			r.Version, r.ServerDir, r.ModFile)
 	}

@@ -1,8 +1,8 @@
 // Package released checks that what the latest release offers still exists, unless the changelog names it under
 // "Incompatible changes". It needs no git history, because testdata describes the release:
 //
-//   - raftdv.txt, raftdv-lab.txt and etcd-dv.txt list the commands and flags, and metrics.txt the metrics and their
-//     labels. At a release, rewrite them with "go test -run Released -release" in the packages that make check names.
+//   - metrics.txt lists the metrics and their labels, and each other text file a program's commands and flags. At a
+//     release, rewrite them with "go test -run Released -release" in the packages that make check names.
 //   - api.zip is the output of "apidiff -m -w", without the entries of internal packages, commands and examples,
 //     and recompressed with "advzip -z4".
 package released
