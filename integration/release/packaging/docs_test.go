@@ -7,9 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/raftdv/dv/internal/dev/archtest"
 	"github.com/raftdv/dv/internal/ops/doctor"
 )
 
@@ -84,20 +86,15 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	pages := []string{
-		"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md",
-		"docs/operators/features.md", "docs/operators/install.md",
-		"docs/operators/switching.md", "docs/operators/maintenance.md", "docs/operators/network.md",
-		"docs/operators/failover.md", "docs/operators/clients.md", "docs/operators/ordered-delivery.md",
-		"docs/operators/rollback.md", "docs/operators/monitoring.md", "docs/operators/capacity.md",
-		"docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md",
-		"docs/limits.md", "docs/operators/performance.md", "docs/research/simulator.md",
-		"docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md",
-		"docs/operators/runbook.md", "docs/README.md", "docs/tutorials/swap.md",
-		"docs/operators/messages.md", "docs/operators/recovery.md", "docs/operators/early-answers.md",
-		"docs/tutorials/watch.md", "docs/glossary.md", "docs/library/README.md", "docs/library/node.md",
-		"ordered/examples/subgroups/README.md",
+	tree, err := archtest.Load(root)
+	if err != nil {
+		t.Fatal(err)
 	}
+	pages := slices.DeleteFunc(tree.Files, func(name string) bool { return filepath.Ext(name) != ".md" })
+	if !slices.Contains(pages, "README.md") {
+		t.Fatalf("the pages %q are not those of this repository", pages)
+	}
+
 	for _, page := range pages {
 		faults, err := CheckPage(filepath.Join(root, page), string(makefile))
 		if err != nil {
