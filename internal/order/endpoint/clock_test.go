@@ -247,7 +247,8 @@ func TestMemberRejoinsAfterClockJumpAndRestart(t *testing.T) {
 			if m.id == v.dead {
 				continue
 			}
-			if _, member := m.core.viewChange.View(); !member || len(m.core.view.Members) < 2 || v.dead == 0 && len(m.core.view.Members) < 3 {
+			_, member := m.core.viewChange.View()
+			if !member || len(m.core.view.Members) < 2 || (v.dead == 0 && len(m.core.view.Members) < 3) {
 				t.Errorf("%s: member %v did not recover within two minutes: in view %v, view %v with members %v, prior reservation %v",
 					name, m.id, member, m.core.viewID, m.core.view.Members, time.Duration(m.core.viewChange.PriorReservation()))
 			}
