@@ -1,5 +1,6 @@
 // Package goinstall tests that raftdv can be installed with "go install" from a module proxy. It
 // contains only tests.
 //
-// It also builds and runs the programs of docs/library/embedding.md and testing.md in modules of their own.
+// It also builds and runs the programs of docs/library/embedding.md and testing.md in modules of their own,
+// and builds the README's example.
 package goinstall
