@@ -57,6 +57,11 @@ var everything = scope{
 		pages: map[string][]string{libraryPage: {"raft"}},
 	},
 	{
+		name:  "barrier",
+		steps: []string{"barrier"},
+		pages: map[string][]string{performancePage: {"barrier"}},
+	},
+	{
 		name:  "simulated",
 		steps: []string{"storm", "nominees", "loss", "distance", "far-voter", "placement"},
 		pages: map[string][]string{performancePage: {"storm", "rounds"}, electionsPage: {"loss"}},
