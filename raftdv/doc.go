@@ -1,6 +1,6 @@
 // Package raftdv connects the members of a program that is built on go.etcd.io/raft. Its [Node] is a
-// raft.Node that carries its own messages. It replaces a crashed leader within tens of milliseconds,
-// retries the proposals and reads that the failure interrupted, and relays around failed links.
+// raft.Node that carries its own messages. It normally replaces a failed leader within tens of
+// milliseconds, retries the proposals and reads that the failure interrupted, and relays around failed links.
 //
 // Only raft 3.7 is supported, because the message types of earlier versions differ. The package
 // does not depend on etcd's server.
