@@ -86,7 +86,10 @@ func (s *Scene) Inject(ctx context.Context, steps timeline.Timeline, order []int
 	s.injecting.Go(func() {
 		defer close(in.done)
 		defer context.AfterFunc(s.closed, stop)()
-		in.err = cmp.Or(d.play(ctx, playing, order[1:]), checkTraffic())
+		in.err = d.play(ctx, playing, order[1:])
+		if in.err == nil && ctx.Err() == nil {
+			in.err = checkTraffic()
+		}
 	})
 
 	select {
