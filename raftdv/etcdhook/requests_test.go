@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/etcd/guard"
@@ -35,6 +36,7 @@ const (
 type leaderNode struct {
 	raft.Node
 	proposals chan *raftpb.Message
+	followers map[uint64]tracker.Progress
 }
 
 func (n *leaderNode) Status() (s raft.Status) {
@@ -42,8 +44,11 @@ func (n *leaderNode) Status() (s raft.Status) {
 	s.Lead = 1
 	s.RaftState = raft.StateLeader
 	s.HardState = &raftpb.HardState{Term: new(uint64(leaderTerm))}
+	s.Progress = n.followers
 	return s
 }
+
+func (n *leaderNode) TransferLeadership(context.Context, uint64, uint64) {}
 
 func (n *leaderNode) Propose(ctx context.Context, _ []byte) error {
 	return n.Step(ctx, &raftpb.Message{Type: raftpb.MsgProp.Enum()})
@@ -237,6 +242,18 @@ func TestConnectedNodeHoldsChangeBehindUnappliedOne(t *testing.T) {
 		err := s.node.Step(ctx, &raftpb.Message{Type: raftpb.MsgProp.Enum(), Entries: changes})
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Step returned %v, want %v", err, context.DeadlineExceeded)
+		}
+	})
+}
+
+func TestConnectedNodePostponesTransferToLaggingSuccessor(t *testing.T) {
+	withRunningServer(t, func(t *testing.T, s *runningServer, _ *Member) {
+		s.inner.followers = map[uint64]tracker.Progress{2: {Match: 1, Next: 10}}
+
+		began := time.Now()
+		s.node.TransferLeadership(t.Context(), 1, 2)
+		if waited, want := time.Since(began), s.cfg.ReqTimeout()/2; waited != want {
+			t.Errorf("the transfer has waited for %v, want %v", waited, want)
 		}
 	})
 }

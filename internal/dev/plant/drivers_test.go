@@ -680,9 +680,16 @@ var driverBugs = []driverBug{
 	{
 		name: "the server bypasses the guard",
 		file: "raftdv/etcdhook/node.go",
-		old:  "pace.Wrap(m.node,",
-		new:  "pace.Wrap(n,",
+		old:  "transfer.Wrap(m.node,",
+		new:  "transfer.Wrap(n,",
 		test: "TestConnectedNodeHoldsChangeBehindUnappliedOne",
+	},
+	{
+		name: "the server's transfers are not postponed",
+		file: "raftdv/etcdhook/node.go",
+		old:  "pace.Wrap(n,",
+		new:  "pace.Wrap(m.node,",
+		test: "TestConnectedNodePostponesTransferToLaggingSuccessor",
 	},
 	{
 		name: "a failed handover is repeated",
