@@ -229,8 +229,8 @@ var driverBugs = []driverBug{
 	{
 		name: "an unproven post may change the configuration",
 		file: "internal/etcd/compat/auth.go",
-		old:  "raftpb.MsgProp && !transport.IsConfChange(m)",
-		new:  "raftpb.MsgProp",
+		old:  "!transport.IsConfChange(m)",
+		new:  "(!transport.IsConfChange(m) || true)",
 		test: "TestWritesThatWereQueuedBeforeHandshakeAreAccepted",
 	},
 	{
@@ -632,7 +632,7 @@ var driverBugs = []driverBug{
 		name: "an expiry loses its term",
 		file: "raftdv/etcdhook/requests.go",
 		old:  "leaderterm.ProposeOnce(ctx, node, data)",
-		new:  "node.Propose(ctx, data)",
+		new:  "leaderterm.ProposeOnce(context.Background(), node, data)",
 		test: "TestExpiryIsProposedOnceAndBoundToItsTerm",
 	},
 	{
