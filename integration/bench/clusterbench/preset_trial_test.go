@@ -73,16 +73,18 @@ func TestTrialHasItsFirstLeaderAndItsDistances(t *testing.T) {
 	}
 }
 
+// The survivors' link is too slow for them to agree on a nominee within an election timeout. Slow disks would not do:
+// members that are already syncing when the leader fails abstain, and so have no election to give up.
 func TestTrialCountsTheElectionThatArbitersGaveUp(t *testing.T) {
 	r, err := RunTrial(t.Context(), TrialConfig{
 		Programs: programs(t),
 		System:   DV,
 		Members:  3,
 		Timeline: timeline.Timeline{
-			{Fault: timeline.Crash, Target: timeline.Leader},
-			{Fault: timeline.SlowDisk, Target: "followers", Delay: 3 * time.Second},
+			{Fault: timeline.Delay, Target: "follower<->other-follower", Delay: 1500 * time.Millisecond},
+			{Fault: timeline.Crash, Target: timeline.Leader, At: 2 * time.Second},
 		},
-		Duration: 5 * time.Second,
+		Duration: 8 * time.Second,
 		Rate:     20,
 	})
 	if errors.Is(err, ErrUnavailable) {
