@@ -205,23 +205,41 @@ func TestWritesAreCountedOnceWithDuplicateEndpoints(t *testing.T) {
 	cfg := firstEndpoint(c)
 	cfg.Endpoints = append(cfg.Endpoints, cfg.Endpoints[0]+"/") // a second URL for the same member
 	d := start(t, dashboard.Config{Client: cfg})
-	await(t, d, "metrics", func(v *dashboard.View) bool { return len(v.Points) > 0 })
 	cli := must(c.Client())(t)
 	defer cli.Close()
-	const puts = 20
-	for range puts {
-		must(cli.Put(t.Context(), "key", "value"))(t)
-		must(cli.Get(t.Context(), "key"))(t)
+
+	nextSample := func() *dashboard.View {
+		now := time.Now().UnixMilli()
+		return await(t, d, "a new sample", func(v *dashboard.View) bool {
+			return len(v.Points) > 0 && v.Points[len(v.Points)-1].From > now
+		})
 	}
-	written := time.Now()
-	v := await(t, d, "a sample that starts after the last write", func(v *dashboard.View) bool {
-		return v.Points[len(v.Points)-1].From > written.UnixMilli()
+
+	// The dashboard leaves a gap if the member answers too late, and the writes in a gap are not counted.
+	poll.NoError(t, "samples without a gap", func() error {
+		const puts = 20
+		before := nextSample().Points
+		for range puts {
+			must(cli.Put(t.Context(), "key", "value"))(t)
+			must(cli.Get(t.Context(), "key"))(t)
+		}
+		v := nextSample()
+
+		var writes float64
+		next := before[len(before)-1].From
+		for _, p := range v.Points {
+			if p.From < next {
+				continue
+			}
+			if p.From > next {
+				return fmt.Errorf("the samples are %+v", v.Points)
+			}
+			next = p.To
+			writes += p.Rate * float64(p.To-p.From) / 1000
+		}
+		if writes < puts-0.5 || writes > puts+0.5 || v.Recent.Mean <= 0 {
+			t.Errorf("counted %.1f writes, want %d: %+v", writes, puts, v.Points)
+		}
+		return nil
 	})
-	var writes float64
-	for _, p := range v.Points {
-		writes += p.Rate * float64(p.To-p.From) / 1000
-	}
-	if writes < puts-0.5 || writes > puts+0.5 || v.Recent.Mean <= 0 {
-		t.Errorf("counted %.1f writes, want %d: %+v", writes, puts, v.Points)
-	}
 }
