@@ -142,6 +142,7 @@ func (r release) testFiles(t *testing.T) {
 	}
 
 	for name, text := range map[string]string{
+		"README.md":                     "./raftdv-lab demo --stay",
 		"THIRD-PARTY/NOTICE":            "modified copy of the etcd server",
 		"THIRD-PARTY/go/LICENSE":        "The Go Authors",
 		"THIRD-PARTY/rdma-core/LICENSE": "Redistributions in binary form",
