@@ -3,20 +3,28 @@ package main
 import (
 	"fmt"
 	"maps"
+	"math"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 )
 
+// unfinished stands for the rounds of an election that outlasted its trial. The plot shows them as ∞, and the table
+// as a lower bound.
+const unfinished = math.MaxInt
+
 // plottedRounds returns the highest point of each system at each loss rate, over all panels of lossPlot.
 func plottedRounds(svg string) map[string]int {
 	systems := map[string]string{"stock": "etcd", "dv": "etcd-dv"}
 
 	most := map[string]int{}
-	for _, point := range regexp.MustCompile(`(\w+), simulated at ([\d.]+): (\d+)`).FindAllStringSubmatch(svg, -1) {
+	for _, point := range regexp.MustCompile(`(\w+), simulated at ([\d.]+): (\d+|∞)`).FindAllStringSubmatch(svg, -1) {
 		key := systems[point[1]] + " at " + point[2]
-		rounds, _ := strconv.Atoi(point[3])
+		rounds := unfinished
+		if point[3] != "∞" {
+			rounds, _ = strconv.Atoi(point[3])
+		}
 		most[key] = max(most[key], rounds)
 	}
 	return most
@@ -42,7 +50,9 @@ func tabulatedRounds(t *testing.T, page string) map[string]int {
 
 		for i := 1; i < len(cells); i++ {
 			var rounds int
-			if _, err := fmt.Sscan(cells[i], &rounds); err != nil {
+			if strings.HasPrefix(cells[i], "≥") {
+				rounds = unfinished
+			} else if _, err := fmt.Sscan(cells[i], &rounds); err != nil {
 				t.Fatalf("the cell %q does not begin with its rounds: %v", cells[i], err)
 			}
 			most[cells[0]+" at "+losses[i]] = rounds
@@ -59,7 +69,9 @@ func TestPublishedTableAndPlotOfLossAgree(t *testing.T) {
 	if plot := plottedRounds(svg); len(plot) == 0 || !maps.Equal(table, plot) {
 		t.Errorf("the table has the rounds %v, but the plot has %v: run make measure ONLY=simulated", table, plot)
 	}
-	if planted := plottedRounds(svg + "dv, simulated at 0.4: 99"); maps.Equal(table, planted) {
-		t.Error("a point that the table lacks was not noticed")
+	for _, point := range []string{"dv, simulated at 0: 99", "dv, simulated at 0: ∞"} {
+		if maps.Equal(table, plottedRounds(svg+point)) {
+			t.Errorf("the table lacks the point %q, but that was not noticed", point)
+		}
 	}
 }

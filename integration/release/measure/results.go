@@ -140,14 +140,16 @@ type elections struct {
 	GaveUp float64
 	// These are the highest values of any trial.
 	Rounds, DeliveredCampaigns, TermRise float64
+	// Unfinished is the number of trials that ended during an election. If there are any, Rounds is a lower bound.
+	Unfinished float64
 }
 
 // A stormCell is a cell in the results of a scenario.
 type stormCell struct {
 	Values  map[string]string
 	Metrics map[string]struct {
-		Trials, Mean float64
-		Max          float64 `json:"max_observed"`
+		Trials, Never, Mean float64
+		Max                 float64 `json:"max_observed"`
 	}
 }
 
@@ -195,6 +197,7 @@ func (r results) Elections(step, transport, dimension, value string) (e election
 		}
 		e.GaveUp += gaveUp.Mean * gaveUp.Trials
 
+		e.Unfinished += cell.Metrics["rounds"].Never
 		e.Rounds = max(e.Rounds, cell.Metrics["rounds"].Max)
 		e.DeliveredCampaigns = max(e.DeliveredCampaigns, cell.Metrics["delivered_campaigns"].Max)
 		e.TermRise = max(e.TermRise, cell.Metrics["terms"].Max)
