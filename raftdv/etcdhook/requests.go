@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/etcd/claim"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/leaderterm"
 	"github.com/raftdv/dv/internal/etcd/passwords"
@@ -34,13 +35,17 @@ func Retryable(ctx context.Context) context.Context { return retry.Retryable(ctx
 // Propose replaces node.Propose for the request r, whose encoding is data. It refuses a request on which
 // etcd is known to panic. A member that has just started or resumed first waits until it knows the leader.
 func (m *Member) Propose(ctx context.Context, node raft.Node, r *pb.InternalRaftRequest, data []byte) error {
-	once := func(ctx context.Context) error { return leaderterm.ProposeOnce(ctx, node, data) }
 	if m.isZero() {
-		return once(ctx)
+		return leaderterm.ProposeOnce(ctx, node, data)
 	}
 
 	passwords.BeforePropose(ctx)
 	if err := proposal.CheckRequest(r); err != nil {
+		return err
+	}
+
+	ctx, data, err := claim.BeforePropose(ctx, m.server, r, data)
+	if err != nil {
 		return err
 	}
 
@@ -49,6 +54,7 @@ func (m *Member) Propose(ctx context.Context, node raft.Node, r *pb.InternalRaft
 
 	entry := &raftpb.Entry{Data: data}
 	m.proposed.Add(ctx, entry, m.server.Lead())
+	once := func(ctx context.Context) error { return leaderterm.ProposeOnce(ctx, node, entry.Data) }
 	return retry.Propose(ctx, m.transport, transport.Proposal{Entry: entry, Unbound: once})
 }
 

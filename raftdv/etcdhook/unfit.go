@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	coredatacheck "github.com/raftdv/dv/internal/core/datacheck"
+	"github.com/raftdv/dv/internal/etcd/claim"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 )
 
@@ -58,8 +59,12 @@ func (m *Member) PermitLeaseKeys(ctx context.Context) error {
 
 // PermitWrite is called before a request is proposed. An unfit member refuses only the writes of keys, whose
 // results depend on its data. Leases must stay alive, and a repair needs logins, compactions and member changes.
+// An interrupted Lock or Campaign may withdraw its key, because nobody reads that result.
 func (m *Member) PermitWrite(ctx context.Context, r *pb.InternalRaftRequest) error {
 	if r.Put == nil && r.DeleteRange == nil && r.Txn == nil {
+		return nil
+	}
+	if r.Txn != nil && claim.IsWithdrawal(ctx) {
 		return nil
 	}
 	return m.PermitRead(ctx)

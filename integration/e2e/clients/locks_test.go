@@ -8,6 +8,9 @@ import (
 	"sync"
 	"testing"
 
+	"google.golang.org/grpc/metadata"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
@@ -27,6 +30,28 @@ var acquisitions = map[string]func(ctx context.Context, cli *clientv3.Client, na
 	},
 }
 
+// countKeys returns the number of keys below name.
+func (c *testCluster) countKeys(cli *clientv3.Client, name string) int64 {
+	c.t.Helper()
+	resp, err := cli.Get(c.ctx, name+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+	c.check(err)
+	return resp.Count
+}
+
+// enqueue begins a Lock and a Campaign of cli, each behind a holder, and waits until admin sees their keys. Their names
+// are those of the methods below prefix. The result waits for the end of both calls.
+func (c *testCluster) enqueue(ctx context.Context, admin, cli *clientv3.Client, prefix string, lease int64) func() {
+	c.t.Helper()
+	var calls sync.WaitGroup
+	for method, acquire := range acquisitions {
+		name := prefix + "/" + method
+		c.check(errorOf(admin.Put(c.ctx, name+"/holder", "")))
+		calls.Go(func() { _ = acquire(ctx, cli, name, lease) })
+		c.await("the key of "+name, func(context.Context) bool { return c.countKeys(admin, name) == 2 })
+	}
+	return calls.Wait
+}
+
 // Stock etcd loses about a third of these races. The tests of internal/etcd/claim force each order of events.
 func TestCanceledLockOrCampaignDoesNotReleaseTheNext(t *testing.T) {
 	t.Parallel()
@@ -37,12 +62,6 @@ func TestCanceledLockOrCampaignDoesNotReleaseTheNext(t *testing.T) {
 	cli := clients[0]
 	lease := int64(c.grant(cli))
 
-	count := func(prefix string) int64 {
-		resp, err := cli.Get(c.ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
-		c.check(err)
-		return resp.Count
-	}
-
 	for method, acquire := range acquisitions {
 		for i := range races {
 			name := fmt.Sprint(method, "/", i)
@@ -51,7 +70,7 @@ func TestCanceledLockOrCampaignDoesNotReleaseTheNext(t *testing.T) {
 			var calls sync.WaitGroup
 			ctx, cancel := context.WithCancel(c.ctx)
 			calls.Go(func() { _ = acquire(ctx, cli, name, lease) })
-			c.await("the first call's key", func(context.Context) bool { return count(name+"/") == 2 })
+			c.await("the first call's key", func(context.Context) bool { return c.countKeys(cli, name) == 2 })
 
 			calls.Go(func() { _, _ = clients[1].Delete(c.ctx, name+"/holder") })
 			cancel()
@@ -59,8 +78,100 @@ func TestCanceledLockOrCampaignDoesNotReleaseTheNext(t *testing.T) {
 			calls.Wait()
 		}
 
-		if held := count(method + "/"); held != races {
+		if held := c.countKeys(cli, method); held != races {
 			t.Errorf("%d of %d successful calls of %s still have their keys", held, races, method)
 		}
 	}
+}
+
+func TestAbandonedLockOrCampaignUndoesNothingThatItsClientDidElsewhere(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{})
+	leader, followers := c.roles()
+	cli := c.connected(leader)
+	stalled := c.connected(followers[0])
+	lease := int64(c.grant(cli))
+	awaitReleased := c.enqueue(c.ctx, cli, stalled, "released", lease)
+	awaitKept := c.enqueue(c.ctx, cli, stalled, "kept", lease)
+
+	c.check(followers[0].Pause())
+	c.check(followers[0].WaitPaused(c.ctx))
+	key := func(name string) string { return fmt.Sprintf("%s/%x", name, lease) }
+	for method, acquire := range acquisitions {
+		for _, name := range []string{"released/" + method, "kept/" + method} {
+			c.check(errorOf(cli.Delete(c.ctx, name+"/holder")))
+			c.check(acquire(c.ctx, cli, name, lease))
+		}
+		c.check(errorOf(cli.Delete(c.ctx, key("released/"+method))))
+		c.check(errorOf(cli.Put(c.ctx, key("kept/"+method), "news", clientv3.WithIgnoreLease())))
+	}
+
+	c.check(followers[0].Resume())
+	awaitReleased()
+	awaitKept()
+	if n := c.countKeys(cli, "released"); n != 0 {
+		t.Errorf("%d released keys have come back", n)
+	}
+	for method := range acquisitions {
+		resp, err := cli.Get(c.ctx, key("kept/"+method))
+		c.check(err)
+		if len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != "news" {
+			t.Errorf("the key of %s is %v, want the value news", method, resp.Kvs)
+		}
+	}
+}
+
+func TestCanceledLockOrCampaignIsWithdrawnWithAuthentication(t *testing.T) {
+	t.Parallel()
+	const commonName = "localhost"
+	c := start(t, cluster.Config{TLS: true, Args: []string{"--bcrypt-cost=4"}})
+	leader, followers := c.roles()
+	admin := c.client(leader)
+	lease := int64(c.grant(admin))
+
+	c.check(errorOf(admin.UserAddWithOptions(c.ctx, commonName, "", &clientv3.UserAddOptions{NoPassword: true})))
+	c.check(errorOf(admin.UserGrantRole(c.ctx, commonName, "root")))
+	c.check(errorOf(admin.RoleAdd(c.ctx, "locks")))
+	readWrite := clientv3.PermissionType(clientv3.PermReadWrite)
+	c.check(errorOf(admin.RoleGrantPermission(c.ctx, "locks", "user/", "user0", readWrite)))
+	c.check(errorOf(admin.UserAdd(c.ctx, "user", "password")))
+	c.check(errorOf(admin.UserGrantRole(c.ctx, "user", "locks")))
+	c.enableAuth(admin)
+
+	// A token takes precedence over the certificate.
+	cli := c.connected(followers[0])
+	login, err := cli.Authenticate(c.ctx, "user", "password")
+	c.check(err)
+	asUser := metadata.AppendToOutgoingContext(c.ctx, rpctypes.TokenFieldNameGRPC, login.Token)
+
+	// A refused call must not delete the key that it has named.
+	c.check(errorOf(admin.Put(c.ctx, fmt.Sprintf("foreign/%x", lease), "")))
+	for method, acquire := range acquisitions {
+		if err := acquire(asUser, cli, "foreign", lease); err == nil || c.countKeys(admin, "foreign") != 1 {
+			t.Errorf("%s without permission returned %v, or has deleted the key", method, err)
+		}
+	}
+
+	expectWithdrawal := func(ctx context.Context, prefix string, end func(cancel func())) {
+		t.Helper()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+
+		wait := c.enqueue(ctx, admin, cli, prefix, lease)
+		end(cancel)
+		c.await("the withdrawal of the keys of "+prefix, func(context.Context) bool {
+			return c.countKeys(admin, prefix) == int64(len(acquisitions))
+		})
+		cancel()
+		wait()
+	}
+
+	expectWithdrawal(asUser, "user/token", func(cancel func()) { cancel() })
+	expectWithdrawal(asUser, "user/invalid token", func(cancel func()) {
+		c.check(errorOf(admin.UserChangePassword(c.ctx, "user", "another")))
+		c.check(errorOf(cli.Get(c.ctx, "any")))
+		cancel()
+	})
+	expectWithdrawal(c.ctx, "certificate", func(cancel func()) { cancel() })
+	expectWithdrawal(c.ctx, "shutdown", func(func()) { followers[0].Stop() })
 }

@@ -1,15 +1,20 @@
 package claim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+
+	"google.golang.org/grpc/status"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"github.com/raftdv/dv/internal/etcd/redirect"
 )
 
 var errWatchEnded = errors.New("the member stopped watching the current holder, probably to shut down: call again")
@@ -22,9 +27,8 @@ type claim struct {
 	lease  clientv3.LeaseID
 
 	created int64              // the revision that created key, which orders the queue
-	written *pb.ResponseHeader // the header of this call's last write of key
+	written *pb.ResponseHeader // the header of the write with which this call joined the queue, or nil
 	queued  bool               // whether older keys existed at that write
-	inDoubt bool               // whether the call was canceled during a later write, which may still commit
 }
 
 // newClaim returns a claim in the queue with the given name. As in etcd, it renews the lease, or grants one if lease
@@ -46,59 +50,96 @@ func newClaim(ctx context.Context, client *clientv3.Client, name []byte, lease i
 	}, nil
 }
 
-// acquire waits until the key is first in the queue, and returns the header of the response that showed it. A new key
-// gets value. An existing one is written with the option existing, if that is given.
-func (c *claim) acquire(ctx context.Context, value string, existing ...clientv3.OpOption) (*pb.ResponseHeader, error) {
-	// The loop repeats only after somebody else has written or deleted the key.
-	for {
-		err := c.write(ctx, value, existing)
-		switch {
-		case errors.Is(err, rpctypes.ErrLeaseNotFound) && c.written != nil:
-			return nil, concurrency.ErrSessionExpired
-		case err != nil:
-			return nil, err
-		case !c.queued:
-			return c.written, nil
-		}
+// lock waits until the claim holds a lock, and returns the header of the response that showed it.
+func (c *claim) lock(ctx context.Context) (*pb.ResponseHeader, error) {
+	// The holder may have stored a value in its key.
+	header, err := c.acquire(ctx, "", false)
 
-		own, header, err := c.awaitTurn(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if own.GetModRevision() == c.written.Revision {
-			return header, nil
-		}
+	// As in etcd, a client whose login has expired keeps its place. clientv3 logs in and repeats the call by itself.
+	if err != nil && (ctx.Err() != nil || !needsLogin(err)) {
+		c.withdraw()
 	}
+	return header, err
 }
 
-// write creates the key, or writes it again without changing its place in the queue.
-func (c *claim) write(ctx context.Context, value string, existing []clientv3.OpOption) error {
-	if err := ctx.Err(); err != nil {
-		return err
+// campaign waits until the claim has won an election with the given value.
+func (c *claim) campaign(ctx context.Context, value string) error {
+	_, err := c.acquire(ctx, value, true)
+
+	// As in etcd, a candidate keeps its place after any other error.
+	if err != nil && (ctx.Err() != nil || isUnfit(err)) {
+		c.withdraw()
+	}
+	return err
+}
+
+func needsLogin(err error) bool {
+	return errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrAuthOldRevision)
+}
+
+// isUnfit reports whether err is redirect.ErrUnfit, of which etcd keeps only the message.
+func isUnfit(err error) bool { return status.Convert(err).Message() == redirect.ErrUnfit.Error() }
+
+// acquire waits until the key is first in the queue, and returns the header of the response that showed it. A new key
+// gets value, and so does an existing one if replace is true.
+func (c *claim) acquire(ctx context.Context, value string, replace bool) (*pb.ResponseHeader, error) {
+	if err := c.join(ctx, value, replace); err != nil {
+		return nil, err
+	}
+	if !c.queued {
+		return c.written, nil
 	}
 
-	withLease := clientv3.WithLease(c.lease)
-	create := clientv3.OpPut(c.key, value, withLease)
-	rewrite := clientv3.OpPut(c.key, value, append(existing, withLease)...)
+	own, header, err := c.awaitTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	switch {
+	case own.GetCreateRevision() != c.created:
+		// The client may have acquired and released the key with another call, and expects no more of this one.
+		return nil, concurrency.ErrSessionExpired
+	case own.GetModRevision() != c.written.Revision:
+		return c.touch(ctx)
+	}
+	return header, nil
+}
+
+// join creates the key, or writes it again without changing its place in the queue.
+//
+// An existing key is written only by a second transaction. Otherwise the write of an abandoned call could arrive after
+// that of the client's next call, and the abandoned call would then withdraw the key for which the next one waits.
+func (c *claim) join(ctx context.Context, value string, replace bool) error {
 	first := clientv3.OpGet(c.prefix, clientv3.WithFirstCreate()...)
 
-	resp, err := c.client.Txn(ctx).
-		If(clientv3.Compare(clientv3.CreateRevision(c.key), "=", 0)).
-		Then(create, first).
-		Else(rewrite, first, clientv3.OpGet(c.key)).
-		Commit()
-	if err != nil {
-		c.inDoubt = ctx.Err() != nil
-		return err
-	}
+	// A third transaction is needed only if the key is deleted just before the second.
+	var existing *mvccpb.KeyValue
+	for ctx.Err() == nil {
+		put := clientv3.OpPut(c.key, value, clientv3.WithLease(c.lease))
+		if existing != nil && (!replace || string(existing.Value) == value) {
+			put = clientv3.OpPut(c.key, "", clientv3.WithLease(c.lease), clientv3.WithIgnoreValue())
+		}
 
-	c.written = resp.Header
-	c.created = resp.Header.Revision
-	if !resp.Succeeded {
-		c.created = found(resp, 2).GetCreateRevision()
+		write, release := awaitingResult(ctx)
+		resp, err := c.client.Txn(write).
+			If(clientv3.Compare(clientv3.CreateRevision(c.key), "=", existing.GetCreateRevision())).
+			Then(put, first).
+			Else(clientv3.OpGet(c.key)).
+			Commit()
+		release()
+		if err != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
+
+		if resp.Succeeded {
+			c.written = resp.Header
+			c.created = cmp.Or(existing.GetCreateRevision(), resp.Header.Revision)
+			c.queued = found(resp, 1).GetCreateRevision() < c.created
+			return nil
+		}
+		existing = found(resp, 0)
 	}
-	c.queued = found(resp, 1).GetCreateRevision() < c.created
-	return nil
+	return ctx.Err()
 }
 
 // awaitTurn waits until the keys that are older than the claim are gone. It returns the claim's key as it was then,
@@ -139,35 +180,34 @@ func (c *claim) awaitDeletion(ctx context.Context, key string, revision int64) e
 	return errWatchEnded
 }
 
+// touch writes the key once more without changing it, so that the call that has written it meanwhile cannot withdraw
+// it.
+func (c *claim) touch(ctx context.Context) (*pb.ResponseHeader, error) {
+	resp, err := c.client.Txn(ctx).
+		If(clientv3.Compare(clientv3.CreateRevision(c.key), "=", c.created)).
+		Then(clientv3.OpPut(c.key, "", clientv3.WithIgnoreValue(), clientv3.WithIgnoreLease())).
+		Commit()
+	if err != nil {
+		return nil, err
+	}
+	if !resp.Succeeded {
+		return nil, concurrency.ErrSessionExpired
+	}
+	return resp.Header, nil
+}
+
 // withdraw removes the key from the queue after acquire has failed, unless another call has written it since. If
 // that fails too, the key ends with its lease.
 func (c *claim) withdraw() {
+	if !c.queued {
+		return
+	}
+
 	// The call's own context is usually canceled.
-	ctx := c.client.Ctx()
-	if c.inDoubt {
-		c.resolveDoubt(ctx)
-	}
-
-	if c.queued {
-		_, _ = c.client.Txn(ctx).
-			If(clientv3.Compare(clientv3.ModRevision(c.key), "=", c.written.Revision)).
-			Then(clientv3.OpDelete(c.key)).
-			Commit()
-	}
-}
-
-// resolveDoubt writes an existing key once more, to learn a revision. The write in doubt may have kept an earlier
-// call from deleting the key, which would then become the holder although all its calls have failed.
-func (c *claim) resolveDoubt(ctx context.Context) {
-	touch := clientv3.OpPut(c.key, "", clientv3.WithIgnoreValue(), clientv3.WithIgnoreLease())
-	resp, err := c.client.Txn(ctx).
-		If(clientv3.Compare(clientv3.CreateRevision(c.key), ">", 0)).
-		Then(touch, clientv3.OpGet(c.prefix, clientv3.WithFirstCreate()...)).
+	_, _ = c.client.Txn(withdrawing(c.client.Ctx())).
+		If(clientv3.Compare(clientv3.ModRevision(c.key), "=", c.written.Revision)).
+		Then(clientv3.OpDelete(c.key)).
 		Commit()
-	if err == nil && resp.Succeeded {
-		c.written = resp.Header
-		c.queued = string(found(resp, 1).GetKey()) != c.key
-	}
 }
 
 // found returns the first key that operation i of a transaction has read, or nil.

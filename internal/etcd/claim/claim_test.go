@@ -6,13 +6,17 @@ import (
 	"fmt"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/server/v3/embed"
@@ -25,6 +29,7 @@ import (
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
 
 	"github.com/raftdv/dv/internal/etcd/claim"
+	"github.com/raftdv/dv/internal/etcd/redirect"
 )
 
 // A service makes one call of Lock or Campaign with the given client.
@@ -123,6 +128,7 @@ type call struct {
 	clientv3.Watcher
 
 	cancelsAtWrite bool
+	refusal        atomic.Pointer[error] // if set, the result of every request but the cleanup
 
 	cancel   context.CancelFunc
 	watching chan struct{} // receives when the call begins to wait for a key
@@ -190,8 +196,10 @@ func (c *call) Txn(ctx context.Context, r *pb.TxnRequest, _ ...grpc.CallOption) 
 	}
 
 	resp, err := c.KVClient.Txn(ctx, r)
-	if c.cancelsAtWrite && ctx.Value(callKey{}) != nil {
+	if c.cancelsAtWrite && resp.GetSucceeded() {
 		c.cancel()
+	}
+	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
 	return resp, err
@@ -217,6 +225,8 @@ func (c *call) DeleteRange(
 func (c *call) admit(ctx context.Context) error {
 	if ctx.Value(callKey{}) == nil {
 		<-c.cleanup
+	} else if err := c.refusal.Load(); err != nil {
+		return *err
 	}
 	return ctx.Err()
 }
@@ -235,14 +245,6 @@ var races = map[string]func(queue, service) error{
 		canceled := q.call(s)
 		canceled.cancel()
 		next := q.call(s)
-		_ = canceled.finish()
-		q.leave("holder")
-		return next.finish()
-	},
-	"while a call that overtook it waits": func(q queue, s service) error {
-		next := q.call(s)
-		canceled := q.call(s)
-		canceled.cancel()
 		_ = canceled.finish()
 		q.leave("holder")
 		return next.finish()
@@ -312,16 +314,22 @@ func TestRepeatedCallKeepsItsPlace(t *testing.T) {
 	})
 }
 
-// The second write keeps the first call from deleting the key, and the second call never learns its revision.
 func TestCallThatIsCanceledDuringItsWriteLeavesNoKeyBehind(t *testing.T) {
 	forEachService(t, func(t *testing.T, q queue, s service) {
 		first := q.call(s)
 		first.cancel()
+
+		// This call's write keeps the first from deleting the key.
 		q.cancelsAtWrite = true
 		_ = q.call(s).finish()
 		_ = first.finish()
 		if q.own() != nil {
-			t.Error("the key is left behind")
+			t.Error("the key that the call has taken over is left behind")
+		}
+
+		_ = q.call(s).finish()
+		if q.own() != nil {
+			t.Error("the key that the call has created is left behind")
 		}
 	})
 }
@@ -350,20 +358,69 @@ func TestCallFailsIfItsLeaseEnds(t *testing.T) {
 	})
 }
 
-func TestCallWhoseKeyWasRecreatedWaitsForTheKeysInBetween(t *testing.T) {
+func TestCallFailsIfItsKeyIsDeleted(t *testing.T) {
 	forEachService(t, func(t *testing.T, q queue, s service) {
 		c := q.call(s)
 		q.removeKey()
-		q.join("latecomer")
-		q.call(s)
 		q.leave("holder")
 
-		if !c.waits() {
-			t.Fatalf("the call returned %v while another client holds the lock", c.err)
+		if err := c.finish(); !errors.Is(err, concurrency.ErrSessionExpired) || q.own() != nil {
+			t.Errorf("got the error %v and the key %v, want ErrSessionExpired and no key", err, q.own())
+		}
+	})
+}
+
+func TestCallWhoseKeyWasRecreatedLeavesItToTheNextCall(t *testing.T) {
+	forEachService(t, func(t *testing.T, q queue, s service) {
+		first := q.call(s)
+		q.removeKey()
+		q.join("latecomer")
+		second := q.call(s)
+		q.leave("holder")
+
+		if err := first.finish(); !errors.Is(err, concurrency.ErrSessionExpired) {
+			t.Errorf("the first call returned %v while another client holds the lock", err)
 		}
 		q.leave("latecomer")
-		if err := c.finish(); err != nil {
+		if err := second.finish(); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestCallThatFindsItsKeyRewrittenKeepsTheValue(t *testing.T) {
+	forEachService(t, func(t *testing.T, q queue, s service) {
+		c := q.call(s)
+		must(q.Put(t.Context(), q.key(), "news", clientv3.WithIgnoreLease()))
+		q.leave("holder")
+
+		if err := c.finish(); err != nil || string(q.own().GetValue()) != "news" || q.own().Lease != q.lease {
+			t.Errorf("got the error %v and the key %v, want the value news under the same lease", err, q.own())
+		}
+	})
+}
+
+// clientv3 repeats such a call after a login. It would never get its turn if every wait outlasted its token.
+func TestCallThatFailsForItsExpiredTokenKeepsItsPlace(t *testing.T) {
+	forEachService(t, func(t *testing.T, q queue, s service) {
+		c := q.call(s)
+		c.refusal.Store(&rpctypes.ErrGRPCInvalidAuthToken)
+		q.leave("holder")
+
+		if err := c.finish(); !errors.Is(err, rpctypes.ErrInvalidAuthToken) || q.own() == nil {
+			t.Errorf("got the error %v and the key %v, want ErrInvalidAuthToken and the key", err, q.own())
+		}
+	})
+}
+
+func TestCallThatAnUnfitMemberRefusesLeavesNoKeyBehind(t *testing.T) {
+	forEachService(t, func(t *testing.T, q queue, s service) {
+		c := q.call(s)
+		c.refusal.Store(new(status.Error(codes.Unknown, redirect.ErrUnfit.Error())))
+		q.leave("holder")
+
+		if err := c.finish(); err == nil || q.own() != nil {
+			t.Errorf("got the error %v and the key %v, want an error and no key", err, q.own())
 		}
 	})
 }

@@ -22,10 +22,8 @@ func (s LockServer) Lock(ctx context.Context, req *v3lockpb.LockRequest) (*v3loc
 		return nil, err
 	}
 
-	// The holder may have stored a value in its key.
-	header, err := c.acquire(ctx, "", clientv3.WithIgnoreValue())
+	header, err := c.lock(ctx)
 	if err != nil {
-		c.withdraw()
 		return nil, err
 	}
 	return &v3lockpb.LockResponse{Header: header, Key: []byte(c.key)}, nil
@@ -47,11 +45,7 @@ func (s ElectionServer) Campaign(
 		return nil, err
 	}
 
-	if _, err := c.acquire(ctx, string(req.Value)); err != nil {
-		// As in etcd, a candidate keeps its place after any other error.
-		if ctx.Err() != nil {
-			c.withdraw()
-		}
+	if err := c.campaign(ctx, string(req.Value)); err != nil {
 		return nil, err
 	}
 
