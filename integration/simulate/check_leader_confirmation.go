@@ -18,6 +18,8 @@ const (
 	// confirmEvery is the interval at which a member that considers itself the leader asks its
 	// engine to confirm that it still is.
 	confirmEvery = 10 * time.Millisecond
+	// windowPoll is the interval at which a waiting raft loop checks whether a window has ended.
+	windowPoll = time.Millisecond
 	// longestAssurance bounds how long a follower stays committed to its current leader after
 	// acknowledging it, on the slowest clock.
 	longestAssurance = 4 * electionTicks * raftTick
@@ -38,15 +40,33 @@ func isFenced(e *raftpb.Entry) bool {
 	return e.GetType() != raftpb.EntryNormal || e.GetIndex()%fencedEvery == 0
 }
 
-// fence returns how long raft's loop has to wait before it writes or sends entries, so that no
+// fence returns how long raft's loop has to wait before it asks again whether it may write or send entries, so that no
 // earlier leader can still consider itself the leader.
 func (n *node) fence(entries []*raftpb.Entry) (wait time.Duration) {
+	if !n.c.cfg.usesLeases() || len(entries) == 0 {
+		return 0
+	}
+
+	// A window can end early.
+	if n.eng.FenceTerm(n.instant(), entries[len(entries)-1].GetTerm()) > n.m.clock() {
+		return windowPoll
+	}
+
 	for _, e := range entries {
-		if n.c.cfg.usesLeases() && isFenced(e) {
+		if isFenced(e) {
 			wait = n.eng.Fence(n.instant(), e.GetTerm()) - n.m.clock()
 		}
 	}
 	return time.Duration(float64(wait) / n.m.pace())
+}
+
+// storeWindow writes the engine's record of its windows.
+func (n *node) storeWindow(w engine.Window) {
+	n.sim.After(n.m.syncTime(), func() {
+		n.m.disk.window = w
+		n.features.Confirmer.WindowStored(n.instant())
+		n.settle()
+	})
 }
 
 // confirm asks the engine whether this member is still the leader, as a lease renewal would, and

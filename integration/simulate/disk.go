@@ -5,6 +5,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // A disk is the part of a member that survives a crash: all synced writes, and a prefix of the
@@ -13,6 +15,8 @@ import (
 // Invariant: entries follow or overlap the snapshot, without a gap.
 type disk struct {
 	memory []byte // the engine's record of its peers' log positions
+	// window is the engine's record of the windows that it grants.
+	window engine.Window
 
 	hard     *raftpb.HardState
 	snapshot *raftpb.Snapshot

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/auditor"
 	"github.com/raftdv/dv/raftdv/status"
@@ -98,6 +99,7 @@ func (t *Transport) assemble() {
 		driver:        driver,
 		viewState:     make(chan []byte, 1),
 		peerPositions: make(chan []byte, 1),
+		window:        make(chan engine.Window, 1),
 	}
 	t.prober = diskProber{env: e, driver: driver, disk: &t.disk, requested: newSignal()}
 

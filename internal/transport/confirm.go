@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/raftdv/dv/internal/base/chans"
@@ -15,6 +16,9 @@ import (
 // Config.ConfirmLeader enabled, or if a majority is reached only through the fallback.
 var ErrCannotConfirm = errors.New(
 	"raftdv: ConfirmLeader is unavailable because it is not enabled on every voter: use a read index instead")
+
+// slowFence is the wait in FenceTerm from which it is logged.
+const slowFence = 100 * time.Millisecond
 
 // A confirmer holds the callers that are waiting in ConfirmLeader. driver.mu guards its state.
 type confirmer struct {
@@ -31,7 +35,8 @@ type confirmer struct {
 // was committed (see Fence) and no later leader was confirmed. As long as calls are less than ten
 // seconds apart and a majority is reachable, it returns without a round trip. That guarantee
 // depends on the rates of the members' clocks; docs/design/requests.md#leases states the
-// assumptions.
+// assumptions. A confirmation outlasts the loss of the majority by about 100 ms, or by nearly an election timeout if
+// the other voters were no majority already.
 //
 // If fresh is true, the call takes one round trip and proves, without any assumption about clocks,
 // that no entry of a later term was committed before the call began.
@@ -121,4 +126,38 @@ func (t *Transport) Fence(term uint64) {
 	}
 
 	chans.Await(t.ctx, time.After(wait))
+}
+
+// FenceTerm waits until no leader of an earlier term can rely on a window, which is a confirmation that lasts for an
+// election timeout. A program that sets Config.ConfirmLeader must call it before it writes or sends its first entry of
+// each term, also after a restart.
+//
+// FenceTerm blocks only if that leader could not be replaced when it was last heard, and is not heard now.
+func (t *Transport) FenceTerm(term uint64) {
+	var began time.Time
+	for {
+		var wait time.Duration
+		var changed <-chan struct{}
+		t.driver.input(func(e *engine.Engine, now endpoint.Instant) {
+			wait = e.FenceTerm(now, term) - now.Mono
+			changed = t.confirmer.changed.Next()
+		})
+		if wait <= 0 {
+			break
+		}
+
+		if began.IsZero() {
+			began = time.Now()
+		}
+
+		// The engine ends the window at its deadline.
+		if !chans.Await(t.ctx, changed) {
+			return
+		}
+	}
+
+	if waited := time.Since(began); !began.IsZero() && waited >= slowFence {
+		t.lg.Info("delayed the first entries of a term, because the previous leader may still have been renewing leases",
+			t.idField(), slog.Uint64("term", term), slog.Duration("delay", waited))
+	}
 }

@@ -30,11 +30,14 @@ type stateFiles struct {
 
 	viewState     chan []byte // the newest unwritten contents of Config.ViewFile
 	peerPositions chan []byte // the newest unwritten contents of Config.PeerPositionsFile
+	// window holds the unwritten content of Config.WindowFile. The engine awaits each write before the next.
+	window chan engine.Window
 
 	viewErr error // result of the last write of the view state; guarded by driver.mu
 
-	// laterPositions is set before run starts if a later release has written Config.PeerPositionsFile.
+	// These are set before run starts if a later release has written Config.PeerPositionsFile or Config.WindowFile.
 	laterPositions bool
+	laterWindow    bool
 }
 
 // replace puts b into c, which has capacity one, discarding any older value. It does nothing if b
@@ -57,6 +60,8 @@ func (sf *stateFiles) run() {
 			sf.writeViewState(b)
 		case b := <-sf.peerPositions:
 			sf.writePeerPositions(b)
+		case w := <-sf.window:
+			sf.writeWindow(w)
 		case <-sf.ctx.Done():
 			return
 		}

@@ -14,6 +14,9 @@ import (
 func (t *Transport) dispatch(out engine.Output) {
 	replace(t.files.viewState, out.Save)
 	replace(t.files.peerPositions, out.PeerPositions)
+	if out.Window != nil {
+		t.files.window <- *out.Window
+	}
 	t.reads.answer(out.Read)
 	t.answers.update(out.Unannounced) // This must come before raft learns of an early commit.
 	if out.ProbeDisk {

@@ -16,6 +16,7 @@ func (t *Transport) initEngine() error {
 		return err
 	}
 
+	t.files.readWindow()
 	t.files.readPeerPositions()
 	t.rollbacks.setPosition()
 	t.driver.checkData(t.driver.now())

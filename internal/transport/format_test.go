@@ -12,9 +12,25 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/format"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/etcd/peertest"
 )
+
+func TestReleasedWindowStaysReadable(t *testing.T) {
+	content, err := os.ReadFile("testdata/dv-window")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	want := engine.Window{Leader: 0x8e9e05c52164694d, Term: 7, Duration: 1500 * time.Millisecond}
+	if got, err := decodeWindow(content); got != want || err != nil {
+		t.Errorf("decodeWindow() = %+v, %v, want %+v", got, err, want)
+	}
+	if got := encodeWindow(want); string(got) != string(content) {
+		t.Errorf("the sample is now encoded as %s, want %s", got, content)
+	}
+}
 
 // The member may have voted for a view, so it must not vote again. The others form one without it.
 func TestMemberRunsAndKeepsFilesOfLaterVersion(t *testing.T) {
@@ -26,6 +42,7 @@ func TestMemberRunsAndKeepsFilesOfLaterVersion(t *testing.T) {
 				Delivery:          DeliveryOrdered,
 				ViewFile:          filepath.Join(dir, "view"),
 				PeerPositionsFile: filepath.Join(dir, "peers"),
+				WindowFile:        filepath.Join(dir, "window"),
 				LogPosition:       func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 },
 				Members:           func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1} },
 			}})
@@ -36,6 +53,7 @@ func TestMemberRunsAndKeepsFilesOfLaterVersion(t *testing.T) {
 		files := map[string]string{
 			options[0].config.ViewFile:          "dVb\x03 and a new layout",
 			options[0].config.PeerPositionsFile: "dvpeers2 and a new layout",
+			options[0].config.WindowFile:        `{"version":2,"term":"a new layout"}`,
 		}
 		for file, content := range files {
 			if err := os.WriteFile(file, []byte(content), 0o600); err != nil {

@@ -33,7 +33,7 @@ func TestFilesHaveTheirDocumentedNames(t *testing.T) {
 	}
 
 	for _, name := range []string{
-		incarnationFile, viewFile, peersFile, evidenceDir + "/addresses.json",
+		incarnationFile, viewFile, peersFile, windowFile, evidenceDir + "/addresses.json",
 		revisionsFile, unverifiedFile, findingsFile, forcedFile,
 	} {
 		if !bytes.Contains(page, []byte("`"+name+"`")) {

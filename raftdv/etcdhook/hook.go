@@ -65,6 +65,9 @@ const viewFile = "dv-view"
 // peersFile, in the member directory, stores the last known log positions of the peers.
 const peersFile = "dv-peers"
 
+// windowFile, in the member directory, exists while the leader may rely on this member for an election timeout.
+const windowFile = "dv-window"
+
 // evidenceDir is the subdirectory of etcd's member directory that stores proof that a member has
 // signed conflicting messages.
 const evidenceDir = "dv-evidence"
@@ -98,6 +101,7 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
 		ViewFile:        filepath.Join(cfg.MemberDir(), viewFile),
 		EvidenceDir:     filepath.Join(cfg.MemberDir(), evidenceDir),
+		WindowFile:      filepath.Join(cfg.MemberDir(), windowFile),
 		LogDir:          cfg.WALDir(),
 
 		Elections:       o.Elections,

@@ -182,7 +182,8 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		EarlyCommit: true, EarlyAnswers: true, ConfirmLeader: true, Audit: true, EvidenceDir: "d/member/dv-evidence",
 		HoldsConfChanges: true, IgnoreRollbacks: true, Registerer: prometheus.DefaultRegisterer,
 
-		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered, LeaderPriority: -7,
+		WindowFile: "d/member/dv-window",
+		ViewFile:   "d/member/dv-view", Delivery: transport.DeliveryOrdered, LeaderPriority: -7,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

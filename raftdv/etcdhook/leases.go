@@ -85,7 +85,7 @@ func (m *Member) PermitRenewal(
 
 // MayCheckpoint reports whether this member is confirmed as the leader, and may thus propose a lease
 // checkpoint.
-func (m *Member) MayCheckpoint(ctx context.Context) bool { return m.lessor.MayPropose(ctx) == nil }
+func (m *Member) MayCheckpoint(ctx context.Context) bool { return m.lessor.MayCheckpoint(ctx) == nil }
 
 // BeginExpiry checks that this member may revoke a lease that it found to have expired. The revocation
 // must be proposed with the returned context, which restricts it to the term in which node now leads.

@@ -5,6 +5,7 @@ package clients
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 
@@ -152,12 +153,22 @@ func TestCanceledLockOrCampaignIsWithdrawnWithAuthentication(t *testing.T) {
 		}
 	}
 
+	// A call that has yet to begin its watch would fail for an invalid token, and keep its place.
+	awaitWatchers := func(n int) {
+		t.Helper()
+		c.await(fmt.Sprint(n, " waiting calls"), func(ctx context.Context) bool {
+			return strings.Contains(c.metrics(ctx, followers[0]), fmt.Sprintf("mvcc_watcher_total %d\n", n))
+		})
+	}
+
 	expectWithdrawal := func(ctx context.Context, prefix string, end func(cancel func())) {
 		t.Helper()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 
+		awaitWatchers(0)
 		wait := c.enqueue(ctx, admin, cli, prefix, lease)
+		awaitWatchers(len(acquisitions))
 		end(cancel)
 		c.await("the withdrawal of the keys of "+prefix, func(context.Context) bool {
 			return c.countKeys(admin, prefix) == int64(len(acquisitions))

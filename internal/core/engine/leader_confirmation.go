@@ -21,7 +21,7 @@ import (
 // leader and writes no fenced entry of a later term. Fenced entries are those that the application
 // passes to Engine.Fence, such as lease revocations. So while a leader is confirmed, no fenced entry
 // of a later term is committed and no later leader is confirmed (invariant L1). See
-// docs/design/requests.md#leases for the argument.
+// docs/design/requests.md#leases for the argument, and leader_window.go for the longer assurances.
 type Confirmer struct {
 	*env
 
@@ -47,6 +47,7 @@ type Confirmer struct {
 	answered    time.Duration              // the time of the latest request that a majority has answered
 	roundTrip   time.Duration              // how long the majority took to answer that request
 	allowance   time.Duration              // the round-trip time that the latest request allows for
+	windows     windowRequests
 
 	// The state of a voter.
 	//
@@ -54,6 +55,7 @@ type Confirmer struct {
 	// this member's assurances to two leaders never overlap.
 	assurance    wire.Confirmation // the latest assurance to a leader, which may be this member
 	assuredUntil time.Duration     // when all assurances to the leader of assurance.Term have expired
+	granted      grantedWindow
 }
 
 const (
@@ -114,11 +116,11 @@ func (c *Confirmer) Confirm(now endpoint.Instant, since time.Duration, fresh boo
 		return ConfirmPending
 	}
 
-	if c.now >= c.deadline() || (fresh && c.request.Time < since) {
+	if c.now >= c.requestDeadline() || (fresh && c.request.Time < since) {
 		c.sendRequest()
 	}
 
-	validUntil := expiryTime
+	validUntil := c.expiryTime
 	if fresh {
 		validUntil = requestTime
 	}
@@ -132,11 +134,16 @@ func (c *Confirmer) Confirm(now endpoint.Instant, since time.Duration, fresh boo
 func requestTime(a *wire.Confirmation) time.Duration { return a.Time }
 
 // expiryTime returns the earliest time on the leader's clock at which an assurance can expire.
-func expiryTime(a *wire.Confirmation) time.Duration {
+func (c *Confirmer) expiryTime(a *wire.Confirmation) time.Duration {
+	length := a.Duration
+	if a.Time > c.windows.givenUp {
+		length = max(length, a.Window)
+	}
+
 	// The voter counts from when it read the request, which cannot be before a.Time. Counting from the
 	// arrival of its answer instead would let a delayed answer confirm a leader that the voter has long
 	// been free to abandon.
-	return a.Time + a.Duration - a.Duration/maxDriftShare
+	return a.Time + length - length/maxDriftShare
 }
 
 // Available reports whether the voters are able to confirm this member's leadership. It returns
@@ -171,12 +178,19 @@ func (c *Confirmer) fence(term uint64) time.Duration {
 	//
 	// Raising the term makes the result final. Otherwise another request from m1 could extend the
 	// assurance while the caller waits, and the entry would be written before its end.
-	c.term = max(c.term, term)
+	c.raiseTerm(term)
 
 	if term <= c.assurance.Term {
 		return 0
 	}
 	return c.assuredUntil
+}
+
+func (c *Confirmer) raiseTerm(term uint64) {
+	if term > c.term {
+		c.announceLeaving()
+		c.term = term
+	}
 }
 
 func (c *Confirmer) isLeader() bool { return c.leads != 0 && c.leads == c.term }
@@ -200,9 +214,19 @@ func (c *Confirmer) isIndispensable() bool {
 }
 
 // byMajority applies value to each voter's latest assurance to this leader, and returns the greatest
-// result that a majority reaches, in both halves of a joint configuration. The result is negative
-// if no majority has answered in this leader's term.
+// result that a majority reaches. The result is negative if no majority has answered in this leader's term.
 func (c *Confirmer) byMajority(value func(assurance *wire.Confirmation) time.Duration) time.Duration {
+	return c.ofMajority(func(id fabric.MemberID) time.Duration {
+		if a := c.assuranceOf(id); a != nil && a.Term == c.leads {
+			return value(a)
+		}
+		return math.MinInt64
+	})
+}
+
+// ofMajority returns the greatest value that a majority of the voters reaches, in both halves of a joint
+// configuration.
+func (c *Confirmer) ofMajority(value func(voter fabric.MemberID) time.Duration) time.Duration {
 	least := never
 	for _, half := range c.voters {
 		if len(half) == 0 {
@@ -211,11 +235,7 @@ func (c *Confirmer) byMajority(value func(assurance *wire.Confirmation) time.Dur
 
 		values := make([]time.Duration, 0, election.MaxMembers)
 		for _, id := range half {
-			v := time.Duration(math.MinInt64)
-			if a := c.assuranceOf(id); a != nil && a.Term == c.leads {
-				v = value(a)
-			}
-			values = append(values, v)
+			values = append(values, value(id))
 		}
 		least = min(least, majorityValue(values))
 	}
@@ -233,7 +253,10 @@ func (c *Confirmer) assuranceOf(id fabric.MemberID) *wire.Confirmation {
 	return nil
 }
 
-func (c *Confirmer) removePeer(id fabric.MemberID) { c.received.remove(id) }
+func (c *Confirmer) removePeer(id fabric.MemberID) {
+	c.received.remove(id)
+	c.windows.answered.remove(id)
+}
 
 // stored records the configuration changes among entries.
 func (c *Confirmer) stored(entries []*raftpb.Entry) {
@@ -269,7 +292,7 @@ func (c *Confirmer) configured(m *election.Members) {
 func (c *Confirmer) sent(msgs []*raftpb.Message) {
 	for _, m := range msgs {
 		if wire.ShowsTerm(m) {
-			c.term = max(c.term, m.GetTerm())
+			c.raiseTerm(m.GetTerm())
 		}
 		if isFromLeader(m) {
 			c.leads = max(c.leads, m.GetTerm())
@@ -277,8 +300,17 @@ func (c *Confirmer) sent(msgs []*raftpb.Message) {
 	}
 }
 
-// deadline returns when the leader's next request is due.
-func (c *Confirmer) deadline() time.Duration {
+// heard records the term of a message that a peer has sent.
+func (c *Confirmer) heard(from fabric.MemberID, m *raftpb.Message) {
+	if wire.ShowsTerm(m) {
+		c.leaderShows(from, m.GetTerm())
+	}
+}
+
+func (c *Confirmer) deadline() time.Duration { return min(c.requestDeadline(), c.windowDeadline()) }
+
+// requestDeadline returns when the leader's next request is due.
+func (c *Confirmer) requestDeadline() time.Duration {
 	switch {
 	case !c.isLeader() || c.now >= c.wantedUntil:
 		return never
@@ -291,7 +323,10 @@ func (c *Confirmer) deadline() time.Duration {
 }
 
 func (c *Confirmer) advance() {
-	if c.now >= c.deadline() {
+	if c.now >= c.windowDeadline() {
+		c.endWindow()
+	}
+	if c.now >= c.requestDeadline() {
 		c.sendRequest()
 	}
 }
@@ -301,16 +336,23 @@ func (c *Confirmer) sendRequest() {
 	// A voter that resumes after a pause answers old requests. That looks like a long round trip, and
 	// must not result in a long assurance.
 	c.allowance = min(c.roundTrip, 2*c.allowance+allowanceStep)
+	window := c.windowToRequest()
 	c.request = wire.Confirmation{
 		Request:  true,
 		Term:     c.leads,
 		Time:     c.now,
 		Duration: min(minAssurance+c.allowance*3/2, c.cfg.RaftTimeout),
+		Window:   window,
 	}
 
+	// The leader's own window needs no record, because its confirmation ends with its term and with its process.
 	if c.mayAssure(c.request.Term) {
-		c.assure(c.request)
+		c.assure(c.request, window)
 	}
+	c.sendRowToVoters()
+}
+
+func (c *Confirmer) sendRowToVoters() {
 	for _, p := range c.peers.all {
 		if !p.paused && c.isVoter(p.id) {
 			c.outbox.sendRow(p)
@@ -324,13 +366,14 @@ func (c *Confirmer) mayAssure(term uint64) bool {
 	// on it, both would be confirmed, and the old one could renew a lease without the knowledge of the
 	// new one, which decides when it expires.
 	boundToOther := c.assurance.Term != term && c.now < c.assuredUntil
-	return term == c.term && !boundToOther
+	inOtherWindow := c.granted.Term != term && c.now < c.granted.until
+	return term == c.term && !boundToOther && !inOtherWindow
 }
 
-func (c *Confirmer) assure(request wire.Confirmation) {
+func (c *Confirmer) assure(request wire.Confirmation, window time.Duration) {
 	// The limit keeps a faulty leader from fencing its successors for long.
 	duration := min(request.Duration, c.cfg.RaftTimeout)
-	c.assurance = wire.Confirmation{Term: request.Term, Time: request.Time, Duration: duration}
+	c.assurance = wire.Confirmation{Term: request.Term, Time: request.Time, Duration: duration, Window: window}
 
 	// The leader may still rely on an earlier, longer assurance.
 	c.assuredUntil = max(c.assuredUntil, c.now+duration)
@@ -346,12 +389,13 @@ func (c *Confirmer) row(p *peer, row *fabric.Row) error {
 	if ok, err := s.Parse(row.Sections); !ok {
 		return err
 	}
+	c.leaderShows(p.id, max(s.Term, s.Latest))
 	supersedes := func(old *wire.Confirmation) bool { return s.Term != old.Term || s.Time > old.Time }
 
 	if s.Request {
 		// Many rows repeat one request, which must not extend the assurance.
 		if supersedes(&c.assurance) && c.mayAssure(s.Term) {
-			c.assure(s)
+			c.assure(s, c.grantWindow(p.id, &s))
 			c.outbox.sendRow(p)
 		}
 		return nil
@@ -365,8 +409,10 @@ func (c *Confirmer) row(p *peer, row *fabric.Row) error {
 	}
 
 	s.Duration = min(s.Duration, c.cfg.RaftTimeout)
+	s.Window = min(s.Window, c.cfg.RaftTimeout)
 	*latest = s
 	c.out.Confirm = true
+	c.noteAnswer(p)
 
 	if answered := c.byMajority(requestTime); answered > c.answered {
 		c.answered = answered
@@ -376,12 +422,16 @@ func (c *Confirmer) row(p *peer, row *fabric.Row) error {
 }
 
 // section returns what this member publishes in its row: its request as the leader, its assurance
-// as a voter, or nil once that has expired.
+// as a voter, or nil once that has expired. After a term with windows, it adds the member's latest term.
 func (c *Confirmer) section() *wire.Confirmation {
 	requesting := c.request.Term != 0 && c.request.Term == c.term
 	switch {
 	case requesting && c.now < c.request.Time+c.request.Duration:
 		return &c.request
+	case !requesting && c.now < c.windows.announceUntil && c.assurance.Term != 0:
+		announcement := c.assurance
+		announcement.Latest = c.term
+		return &announcement
 	case !requesting && c.now < c.assuredUntil:
 		return &c.assurance
 	}

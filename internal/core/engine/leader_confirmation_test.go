@@ -66,7 +66,9 @@ func (n *confirmNet) now() time.Duration { return n.members[1].at }
 
 // step advances all members by one millisecond.
 func (n *confirmNet) step() {
-	for id, p := range n.members {
+	for i := range len(n.members) {
+		id := fabric.MemberID(i + 1)
+		p := n.members[id]
 		p.pass(ms)
 		rows, to := p.published()
 		for _, row := range rows {

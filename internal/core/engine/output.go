@@ -21,6 +21,9 @@ type Output struct {
 	// PeerPositions holds the log positions of the peers, to be written to stable storage. A later
 	// value replaces an earlier one, and the write needs no confirmation.
 	PeerPositions []byte
+	// Window is the record of the windows that this member grants, or points to zero once they have ended. The caller
+	// must write it to stable storage and then call Confirmer.WindowStored.
+	Window *Window
 	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call DiskProbed.
 	ProbeDisk bool
 	// Audit is a batch of input for the auditor. The caller may process it asynchronously and must
@@ -44,7 +47,7 @@ type Output struct {
 	// Unannounced is the new range of the entries that must not be acknowledged yet, or zero if it has not changed.
 	// It must take effect before the messages in Raft are passed on.
 	Unannounced Unannounced
-	// Confirm is set when the result of Confirmer.Confirm may have changed.
+	// Confirm is set when the result of Confirmer.Confirm or Engine.FenceTerm may have changed.
 	Confirm bool
 	// Lost lists the attempts that will certainly never be committed and can therefore be retried,
 	// oldest first.
@@ -75,7 +78,7 @@ type Output struct {
 }
 
 func (o *Output) empty() bool {
-	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
+	forDisk := o.Save != nil || o.PeerPositions != nil || o.Window != nil || o.ProbeDisk
 	forAuditor := o.Audit != nil
 	forRequests := o.Read.Question != 0 || o.Unannounced != Unannounced{} || o.Confirm
 	forStatus := o.DataCheckFindings || o.HealthChanged || o.Move != nil

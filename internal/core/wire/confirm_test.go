@@ -6,15 +6,25 @@ import (
 )
 
 func FuzzConfirmationSurvivesEncoding(f *testing.F) {
-	for _, c := range []Confirmation{{true, 5, time.Hour, time.Second}, {false, 1, 0, 1}} {
+	for _, c := range []Confirmation{
+		{Request: true, Term: 5, Time: time.Hour, Duration: time.Second},
+		{Term: 1, Duration: 1},
+		{Request: true, Term: 5, Duration: 1, Window: time.Second},
+		{Term: 5, Duration: 1, Latest: 6},
+	} {
 		b := c.AppendSection(nil)
 		var got Confirmation
-		if ok, err := got.Parse(b); !ok || got != c || len(b) != ConfirmationLen {
+		if ok, err := got.Parse(b); !ok || got != c || len(b) != c.Len() {
 			f.Errorf("%+v decoded as %+v from %d bytes, error %v", c, got, len(b), err)
 		}
 		f.Add(b)
 	}
-	for _, c := range []Confirmation{{true, 0, 1, 1}, {true, 1, -1, 1}, {true, 1, 1, 0}} {
+	for _, c := range []Confirmation{
+		{Duration: 1},
+		{Term: 1, Time: -1, Duration: 1},
+		{Term: 1},
+		{Term: 1, Duration: 1, Window: -1},
+	} {
 		if _, err := new(Confirmation).Parse(c.AppendSection(nil)); err == nil {
 			f.Errorf("Parse accepted the invalid confirmation %+v", c)
 		}

@@ -25,6 +25,13 @@ var formatChanges = []driverBug{
 		test: "TestReleasedPeerPositionsStayReadable",
 	},
 	{
+		name: "dv-window renames a key",
+		file: "internal/transport/window.go",
+		old:  "duration_ns",
+		new:  "duration",
+		test: "TestReleasedWindowStaysReadable",
+	},
+	{
 		name: "dv-revisions exchanges two IDs",
 		file: "internal/etcd/revindex/encode.go",
 		old:  "\tCluster     uint64\n\tMember      uint64\n",

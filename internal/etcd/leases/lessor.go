@@ -74,6 +74,7 @@ type Transport interface {
 	IsLeaderConfirmed() bool
 	ConfirmLeader(ctx context.Context, fresh bool) error
 	Fence(term uint64)
+	FenceTerm(term uint64)
 }
 
 // A Tracker knows the leader even while the raft loop, which publishes it, waits for the disk.
@@ -108,6 +109,7 @@ type Lessor struct {
 	contact         contact
 	permissions     permissions
 	batched         *semaphore.Weighted // counts the renewals in the batches that are being served
+	fencedTerm      uint64              // the latest term passed to FenceTerm; owned by the raft loop
 
 	mu       sync.Mutex    // guards promoted
 	promoted chan struct{} // closed while the lessor is promoted
@@ -133,7 +135,7 @@ func (l *Lessor) Connect(t Transport, tracker Tracker) {
 
 // Appending is called by the raft loop before it writes or sends entries. If the entries include a
 // lease grant, a revocation or a configuration change, Appending blocks until the leadership
-// confirmations that this member gave to earlier leaders have expired.
+// confirmations that this member gave to earlier leaders have expired. The first entries of a term wait for a window.
 func (l *Lessor) Appending(entries []*raftpb.Entry) {
 	if l.transport == nil || len(entries) == 0 {
 		return
@@ -141,8 +143,13 @@ func (l *Lessor) Appending(entries []*raftpb.Entry) {
 
 	// An earlier leader that is still confirmed would go on renewing leases without knowing of
 	// these entries.
-	if term := l.changes.record(entries, l.server.AppliedIndex()); term != 0 {
-		l.transport.Fence(term)
+	fenced := l.changes.record(entries, l.server.AppliedIndex())
+	if term := entries[len(entries)-1].GetTerm(); term > l.fencedTerm {
+		l.transport.FenceTerm(term)
+		l.fencedTerm = term
+	}
+	if fenced != 0 {
+		l.transport.Fence(fenced)
 	}
 }
 
@@ -333,24 +340,33 @@ func (l *Lessor) extend(ids ...lease.LeaseID) {
 	}
 }
 
-// MayPropose returns nil if this member is confirmed as the leader and may therefore make
-// leader-only proposals. The member can be deposed before it makes them, so they must also be
-// restricted to its term; see leaderterm.ProposeOnce.
-func (l *Lessor) MayPropose(ctx context.Context) error {
+// MayCheckpoint returns nil if this member is confirmed as the leader and may therefore propose a
+// checkpoint. The member can be deposed before it does, so the proposal must also be restricted to its
+// term; see leaderterm.ProposeOnce.
+func (l *Lessor) MayCheckpoint(ctx context.Context) error {
 	if l.transport == nil {
 		return nil
 	}
-	return l.confirm(ctx, l.requestTimeout, false)
+
+	// The confirmation must be fresh. In a window, a checkpoint would stay uncommitted, and could later undo the
+	// renewals that follow it.
+	return l.confirm(ctx, l.requestTimeout, true)
 }
 
-// MayExpire returns nil if this member may propose to revoke a lease that it found to have expired.
+// MayExpire is like MayCheckpoint, for the revocation of a lease that this member found to have expired.
 func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
-	if err := l.MayPropose(ctx); err != nil || l.transport == nil {
+	if l.transport == nil {
+		return nil
+	}
+	if err := l.confirm(ctx, l.requestTimeout, false); err != nil {
 		return err
 	}
 
 	// If this member was deposed and elected again since it found the lease expired, etcd has
-	// extended the lease, which must then not be revoked.
+	// extended the lease, which must then not be revoked. It also does that when it applies the first entry of its term.
+	if l.lacksEarlierTerms() {
+		return errExtended
+	}
 	if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
 		return errExtended
 	}

@@ -46,6 +46,7 @@ type fakeLeader struct {
 	changed       chan struct{} // closed when the leader changes
 	fresh         bool          // the value of the "fresh" argument in the last call of ConfirmLeader
 	fenced        uint64        // the term that was last passed to the Fence method
+	begun         []uint64      // the terms that were passed to the FenceTerm method
 	reads         atomic.Int64  // linearizable reads
 }
 
@@ -60,6 +61,7 @@ func (s *fakeLeader) DVLog() raft.Storage                  { return s.log }
 func (s *fakeLeader) Alarms() []*pb.AlarmMember            { return s.alarms }
 func (s *fakeLeader) DVDatabaseLocked() bool               { return s.defragments }
 func (s *fakeLeader) Fence(term uint64)                    { s.fenced = term }
+func (s *fakeLeader) FenceTerm(term uint64)                { s.begun = append(s.begun, term) }
 func (s *fakeLeader) LeaderChangedNotify() <-chan struct{} { return s.changed }
 
 func (s *fakeLeader) IsLeaderConfirmed() bool { return s.assured }

@@ -23,8 +23,9 @@ import (
 //   - Each answer may grant a long window, a short one or none, which covers election timeouts that differ or
 //     change at a restart, and voters that know no windows.
 //
-// It leaves out clock drift, checkpoints and the inheritance of expiries. Like invariant L1, it assumes that no
-// voter restarts during an ordinary assurance, which lasts until the next tick.
+// It leaves out clock drift, checkpoints, the inheritance of expiries, and a leader that gives up its windows within
+// its term. TestWindowsKeepLeadersApart has the last, with the real code. Like invariant L1, it assumes that
+// no voter restarts during an ordinary assurance, which lasts until the next tick.
 const (
 	voters = 3
 
