@@ -142,6 +142,7 @@ func RunExisting(
 func (r *existingRun) run(ctx context.Context, firstRevision int64) {
 	load := workload.New(r.test.Config, r.history, func(i int) workload.Client { return r.clients[i] })
 	load.FirstRevision = firstRevision
+	load.Prefix = r.cluster.Prefix
 
 	fmt.Fprintf(r.log, "The clients write below %s for %v.\n", r.cluster.Prefix, r.test.TimeLimit)
 	if r.scene == nil {

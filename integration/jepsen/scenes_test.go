@@ -191,6 +191,11 @@ func plantedAnomalies() []plantedAnomaly {
 			ops{opAt(0, "grant", value{TTL: 2}), read(1, 0)}},
 		{"lease", "revived", "although it began after operation $1 had found it gone",
 			ops{opAt(0, "grant", value{TTL: 1}), read(2, 0), read(3, 1)}},
+		{"lease", "renewed", "500ms after operation $1 had shown its end",
+			ops{opAt(0, "grant", value{TTL: 9}), opAt(1, "revoke", value{}), opAt(2, "renew", value{TTL: 9})}},
+
+		{"lock", "recreated", "after operation $0 had released it", ops{opAt(0, "release", value{}), read(1, 1)}},
+		{"lock", "reverted", "after operation $0 had proclaimed 2", ops{opAt(0, "proclaim", value{Value: 2}), read(1, 1)}},
 	}
 }
 
@@ -240,7 +245,7 @@ func TestTimelineMarksAndExplainsEveryKindOfAnomaly(t *testing.T) {
 				want = append(want, fmt.Sprint(op.Index))
 				p.why = strings.ReplaceAll(p.why, fmt.Sprint("$", i), want[i])
 			}
-			if p.kind == "revived" {
+			if p.kind == "revived" || p.kind == "renewed" {
 				want = want[1:] // The grant is no part of the contradiction.
 			}
 			if !slices.Equal(got, want) {

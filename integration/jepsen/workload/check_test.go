@@ -147,6 +147,19 @@ func TestCheckersClassifyHandWrittenHistoriesCorrectly(t *testing.T) {
 				at(5, ok, "time-to-live", value{TTL: -1})),
 			"",
 		},
+		{
+			"a revocation of unknown outcome may end a lease at once",
+			checkLeases,
+			of(grant, at(1, info, "revoke", value{}), at(1.5, ok, "read", value{})),
+			"",
+		},
+		{
+			"a revocation that has failed ends no lease",
+			checkLeases,
+			of(grant, at(1, fail, "revoke", value{}), at(1.5, ok, "read", value{})),
+			"early",
+		},
+		{"a revoked lease is renewed", checkLeases, of(grant, at(1, ok, "revoke", value{}), at(2, ok, "renew", value{TTL: 2})), "renewed"},
 		{"a key expires late", checkLeases, of(grant, at(9, ok, "read", value{Value: 1}), at(10, ok, "read", value{})), ""},
 		{"a key reappears", checkLeases, of(grant, at(3, ok, "read", value{}), at(4, ok, "read", value{Value: 1})), "revived"},
 	} {

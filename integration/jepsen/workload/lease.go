@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,8 @@ const (
 	leasesPerMember = 4
 	// renewOneIn is the average number of client operations per renewal.
 	renewOneIn = 50
+	// revokeOneIn is the average number of client operations per revocation.
+	revokeOneIn = 100
 	// timeToLiveOneIn is the average number of client operations per request for a time to live.
 	timeToLiveOneIn = 4
 	// lateThreshold is how long a key may outlive its lease before the expiry counts as late. etcd
@@ -43,7 +46,7 @@ const (
 // each member. A holder grants a lease, attaches a key, and renews the lease through its member
 // until a renewal fails or a random hold time has elapsed. It then starts over with a new lease. A
 // partitioned leader therefore receives renewals for as long as it answers them. The regular
-// clients read the keys to observe when they expire, and ask for the times to live.
+// clients read the keys to observe when they expire, ask for the times to live, and revoke a few leases.
 type leases struct {
 	mu   sync.Mutex
 	live []*lease
@@ -99,6 +102,9 @@ func (w *leases) next(l *Load) history.Op {
 	switch {
 	case l.rng.IntN(renewOneIn) == 0:
 		op.F = "renew"
+	case l.rng.IntN(revokeOneIn) == 0:
+		op.F = "revoke"
+		op.Value = w.live[l.rng.IntN(len(w.live))].Value
 	case l.rng.IntN(timeToLiveOneIn) == 0:
 		op.F = "time-to-live"
 	}
@@ -136,6 +142,12 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 			v.TTL = renewed.TTL
 		}
 		return err
+	case "revoke":
+		_, err := c.Revoke(ctx, clientv3.LeaseID(v.Lease))
+		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			return definiteError{err}
+		}
+		return err
 	case "time-to-live":
 		reported, err := c.TimeToLive(ctx, clientv3.LeaseID(v.Lease))
 		if err != nil {
@@ -159,14 +171,16 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 }
 
 // checkLeases verifies that a key never reappears, and never expires earlier than a grant, a renewal or
-// a time to live has promised (invariant L2). Each promise counts from when its request was sent. A late
-// expiry is reported but is not an anomaly, because a leader change can renew all leases.
+// a time to live has promised (invariant L2), and that no lease is renewed after its end (L1). Each promise counts from
+// when its request was sent. A late expiry is reported but is not an anomaly, because a leader change can renew all
+// leases.
 func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 	expired, late, latest := 0, 0, time.Duration(0)
 	for _, ops := range byKey(ops) {
 		if ops[0].F != "grant" || ops[0].Type != history.OK {
 			continue
 		}
+		checkEnd(ops[1:], r)
 		gone, overdue := checkLease(ops[0], ops[1:], r)
 		if gone {
 			expired++
@@ -181,6 +195,25 @@ func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 		english.Plural(expired, "lease", ""), late, lateThreshold, latest.Round(time.Millisecond))
 	if expired == 0 {
 		r.MarkUnknown("no lease expiry was observed: increase --time-limit, or the scenario's duration")
+	}
+}
+
+// checkEnd verifies that one lease is not renewed after it was revoked, or its key was found gone. ops must follow the
+// completion of its grant.
+func checkEnd(ops []*history.Op, r *Result) {
+	var end *history.Op
+	for _, op := range ops {
+		ends := op.F == "revoke" || (op.F == "read" && op.Value.Value == 0)
+		switch {
+		case op.Type != history.OK:
+		case ends && (end == nil || op.End < end.End):
+			end = op
+		case op.F == "renew" && end != nil && op.Begin > end.End:
+			r.AddAnomaly("renewed", of(end, op),
+				"operation %d renewed lease #%d, although it began %v after operation %d had shown its end (invariant L1)",
+				op.Index, op.Value.Key, (op.Begin - end.End).Round(time.Microsecond), end.Index)
+			return
+		}
 	}
 }
 
@@ -199,7 +232,8 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 	// Of the reads that did not find the key, gone is the one that completed first. Of the reads
 	// that found it, "there" is the one that started last.
 	var gone, there *history.Op
-	longest := grant // the operation whose promise ends last
+	var revoke *history.Op // the first revocation that may have taken effect
+	longest := grant       // the operation whose promise ends last
 	tried := grant.End
 	for _, op := range ops {
 		switch ok := op.Type == history.OK; {
@@ -207,6 +241,10 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 			tried = max(tried, op.End)
 			if ok && promised(op) > promised(longest) {
 				longest = op
+			}
+		case op.F == "revoke":
+			if op.Type != history.Fail {
+				revoke = cmp.Or(revoke, op)
 			}
 		case op.F == "time-to-live":
 			// etcd also reports 0 or less for a lease that has expired, which promises nothing.
@@ -220,7 +258,8 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 			gone = op
 		}
 	}
-	if gone != nil && gone.End < promised(longest) {
+	revoked := gone != nil && revoke != nil && revoke.Begin < gone.End
+	if gone != nil && !revoked && gone.End < promised(longest) {
 		r.AddAnomaly("early", of(longest, gone),
 			"operation %d found the key of lease #%d gone %v before the end of the %v that operation %d had promised (invariant L2)",
 			gone.Index, grant.Value.Key, (promised(longest) - gone.End).Round(time.Microsecond),
@@ -234,5 +273,5 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 	if there != nil {
 		overdue = there.Begin - tried - time.Duration(grant.Value.TTL)*time.Second
 	}
-	return gone != nil, overdue
+	return gone != nil && !revoked, overdue
 }

@@ -59,6 +59,7 @@ var kinds = []kind{
 	{"set", func() workload { return new(set) }, checkSet},
 	{watchName, func() workload { return new(watch) }, checkWatch},
 	{leaseName, func() workload { return new(leases) }, checkLeases},
+	{lockName, func() workload { return new(locks) }, checkLocks},
 	{"txn", func() workload { return new(txn) }, checkTxn},
 }
 
@@ -114,6 +115,8 @@ type Load struct {
 	// FirstRevision is the revision at which watchers start, which spares a cluster the search through
 	// its earlier history. The default is 1. It must be set before Run is called.
 	FirstRevision int64
+	// Prefix is what the clients add to all keys. It must be set before Run is called.
+	Prefix string
 
 	history   *history.Writer
 	client    func(i int) Client

@@ -114,6 +114,24 @@ func denyWrite(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.
 	return resp, err
 }
 
+// restoreKey creates a key again after its deletion, as an abandoned call might.
+func restoreKey(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	resp, err := real.Do(ctx, op)
+	if key := string(op.KeyBytes()); op.IsDelete() && !strings.HasSuffix(key, "blocker") {
+		real.Put(ctx, key, "")
+	}
+	return resp, err
+}
+
+// restoreValue undoes the write of a transaction, as an abandoned call might.
+func restoreValue(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	resp, err := real.Do(ctx, op)
+	if _, then, _ := op.Txn(); len(then) > 0 {
+		real.Put(ctx, string(then[0].KeyBytes()), "", clientv3.WithIgnoreLease())
+	}
+	return resp, err
+}
+
 // loseResponse simulates the loss of a request or of its response, so that the client cannot know
 // the outcome. This is not a bug.
 func loseResponse(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
@@ -180,6 +198,9 @@ var bugs = []bug{
 	{description: "a watch reports a compaction that did not happen", checker: "watch", kinds: []string{"false-compaction"},
 		events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.CompactRevision = e[1].Kv.ModRevision + 1 }},
 	{description: "a watch starts after the requested revision", checker: "watch", kinds: []string{"missed"}, watchOffset: 20},
+	{description: "a released key comes back", checker: "lock", kinds: []string{"recreated"}, request: restoreKey},
+	{description: "a proclaimed value is undone", checker: "lock", kinds: []string{"reverted"}, request: restoreValue},
+	{description: "a lease is renewed after its end", checker: "lease", kinds: []string{"renewed"}, dropsRenewals: true},
 	{description: "a renewal is acknowledged but not applied", checker: "lease", kinds: []string{"early"}, dropsRenewals: true},
 	{
 		description:   "a restarted TTL is reported, but the lease keeps its expiry",
@@ -371,7 +392,8 @@ func TestCorrectServerPassesCheckersDespiteLostResponses(t *testing.T) {
 	results := runUntil(t, bug{request: loseResponse}, Names(), func(ops []*history.Op, results []Result) bool {
 		return !slices.ContainsFunc(results, func(r Result) bool {
 			info := history.Filter(ops, func(op *history.Op) bool { return op.Workload == r.Checker && op.Type == history.Info })
-			return strings.HasPrefix(r.UnknownReason, "no lease") || len(info) < 20 && r.Checker != "lease" && r.Checker != "revisions"
+			fewWrites := slices.Contains([]string{leaseName, lockName, "revisions"}, r.Checker)
+			return strings.HasPrefix(r.UnknownReason, "no ") || len(info) < 20 && !fewWrites
 		})
 	})
 	for _, r := range results {
