@@ -132,7 +132,7 @@ func (t *Transport) Fence(term uint64) {
 // election timeout. A program that sets Config.ConfirmLeader must call it before it writes or sends its first entry of
 // each term, also after a restart.
 //
-// FenceTerm blocks only if that leader could not be replaced when it was last heard, and is not heard now.
+// FenceTerm blocks only if that leader depended on this member when it was last heard, and is not heard now.
 func (t *Transport) FenceTerm(term uint64) {
 	var began time.Time
 	for {

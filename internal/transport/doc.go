@@ -32,8 +32,9 @@
 //     including at the leader.
 //  9. For EarlyCommit, delay every other linearizable response until the applied index reaches
 //     [Transport.Floor].
-//  10. For ConfirmLeader, call [Transport.Fence] before writing a Ready that contains a
-//     configuration change, or an entry that would make an earlier leader's answers wrong.
+//  10. For ConfirmLeader, call [Transport.FenceTerm] before writing the first entries of a term, and
+//     [Transport.Fence] before writing a Ready that contains a configuration change, or an entry that
+//     would make an earlier leader's answers wrong.
 //  11. For ProposalID, propose through [Transport.Propose], and follow the rules in the
 //     documentation of Config.ProposalID.
 //

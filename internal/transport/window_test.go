@@ -43,7 +43,7 @@ func TestLeaderHasAWindowOnlyIfItsVoterHasStoredIt(t *testing.T) {
 				t.Error("IsLeaderConfirmed() = true after the voter has passed the fence")
 			}
 
-			time.Sleep(time.Millisecond)
+			time.Sleep(timeout)
 			if _, err := os.Stat(followers[0].dv.cfg.WindowFile); err == nil {
 				t.Error("the file outlasts the window")
 			}

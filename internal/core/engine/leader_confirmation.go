@@ -25,7 +25,7 @@ import (
 type Confirmer struct {
 	*env
 
-	// term is the latest term in which raft has sent a message or for which Engine.Fence was
+	// term is the latest term in which raft has sent a message or for which Engine.Fence or FenceTerm was
 	// called. Received messages do not count, because raft may ignore them.
 	//
 	// Invariant: leads <= term and assurance.Term <= term. None of the three decreases.
@@ -324,7 +324,7 @@ func (c *Confirmer) requestDeadline() time.Duration {
 
 func (c *Confirmer) advance() {
 	if c.now >= c.windowDeadline() {
-		c.endWindow()
+		c.setWindow(Window{})
 	}
 	if c.now >= c.requestDeadline() {
 		c.sendRequest()

@@ -11,8 +11,9 @@ import (
 // This file holds the part of the Confirmer that deals with windows.
 //
 // A window is an assurance that lasts for an election timeout, so that a leader can go on renewing leases for about as
-// long as stock etcd's when it loses its majority. A leader asks for windows only while no successor could be elected
-// without it, when they delay no failover. They differ from other assurances in three ways:
+// long as stock etcd's when it loses its majority. A leader asks for windows only while the other voters that answer it
+// are no majority, so that a failover is impossible or needs a voter that it cannot reach. Windows differ from other
+// assurances in three ways:
 //
 //   - They fence every entry of a later term. A successor restarts the TTLs when it applies its first entry, and so
 //     does that after the last renewal in a window, whatever its own election timeout is.
@@ -41,12 +42,12 @@ type windowRequests struct {
 
 // grantedWindow is the state of a voter.
 //
-// Invariant: the Window changes only once until has passed. It is stored if neither writing nor changed is set.
+// Invariant: no leader relies on the Window any more when it changes. It is stored if neither writing nor changed is set.
 type grantedWindow struct {
-	Window               // zero once the last window has ended
-	until  time.Duration // when the last window ends
-	// restored is set if an earlier process may have granted some of the windows.
-	restored bool
+	Window                      // zero once the last window has ended
+	until         time.Duration // when the last window ends
+	restoredUntil time.Duration // when those of an earlier process end
+	keepUntil     time.Duration // when the Window is dropped; not before until
 
 	writing bool // whether Output.Window has not been confirmed yet
 	changed bool // whether Window has changed since
@@ -105,29 +106,32 @@ func (c *Confirmer) grantWindow(leader fabric.MemberID, request *wire.Confirmati
 	w := &c.granted
 	if request.Window == 0 {
 		// After a restart, this member cannot tell whether it has answered a later request already.
-		if w.Term == request.Term && !w.restored {
-			c.endWindow()
+		if w.Term == request.Term && c.now >= w.restoredUntil {
+			c.setWindow(Window{})
 		}
 		return 0
 	}
 
+	length := min(request.Window, c.cfg.RaftTimeout)
 	if w.Term != request.Term {
-		c.setWindow(Window{Leader: leader, Term: request.Term, Duration: c.cfg.RaftTimeout})
+		c.setWindow(Window{Leader: leader, Term: request.Term, Duration: length})
 	}
 
-	// An earlier process may have recorded another election timeout.
-	length := min(request.Window, c.cfg.RaftTimeout, w.Duration)
-	w.until = max(w.until, c.now+length)
+	// An earlier process may have recorded another length.
+	length = min(length, w.Duration)
+	w.keepUntil = max(w.keepUntil, c.now+length)
 	if w.writing || w.changed {
 		return 0
 	}
+
+	w.until = max(w.until, c.now+length)
 	return length
 }
 
 // leaderShows ends the window of a leader that has shown a later term. That leader is not confirmed any more.
 func (c *Confirmer) leaderShows(id fabric.MemberID, term uint64) {
 	if w := &c.granted; w.Term != 0 && id == w.Leader && term > w.Term {
-		c.endWindow()
+		c.setWindow(Window{})
 	}
 }
 
@@ -135,13 +139,7 @@ func (c *Confirmer) windowDeadline() time.Duration {
 	if c.granted.Term == 0 {
 		return never
 	}
-	return c.granted.until
-}
-
-func (c *Confirmer) endWindow() {
-	c.granted.until = 0
-	c.setWindow(Window{})
-	c.out.Confirm = true
+	return c.granted.keepUntil
 }
 
 // fenceTerm returns the time before which no entry of term may be written. See Engine.FenceTerm.
@@ -153,10 +151,10 @@ func (c *Confirmer) fenceTerm(term uint64) time.Duration {
 	return c.granted.until
 }
 
+// setWindow ends the windows that were granted so far, and begins to store w.
 func (c *Confirmer) setWindow(w Window) {
-	c.granted.Window = w
-	c.granted.restored = false
-	c.granted.changed = true
+	c.granted = grantedWindow{Window: w, writing: c.granted.writing, changed: true}
+	c.out.Confirm = true
 	c.storeWindow()
 }
 
@@ -180,5 +178,6 @@ func (c *Confirmer) RestoreWindow(now endpoint.Instant, w Window) {
 	c.begin(now)
 
 	// That process may have granted a window just before its end.
-	c.granted = grantedWindow{Window: w, until: c.now + w.Duration, restored: true}
+	end := c.now + w.Duration
+	c.granted = grantedWindow{Window: w, until: end, restoredUntil: end, keepUntil: end}
 }

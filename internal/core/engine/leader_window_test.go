@@ -146,8 +146,8 @@ func TestVoterGrantsNoWindowBeforeItIsStored(t *testing.T) {
 	n.broken = true
 	n.cut[3] = true
 	n.run(time.Second)
-	if got := n.outlasts(); got > minAssurance {
-		t.Errorf("the leader stays confirmed for %v", got)
+	if wait, left := n.wait(2, 6), n.outlasts(); wait != 0 || left > minAssurance+10*ms {
+		t.Errorf("the voter waits for %v, and the leader stays confirmed for %v", wait, left)
 	}
 }
 
@@ -159,6 +159,9 @@ func TestWindowIsTheShorterOfTwoElectionTimeouts(t *testing.T) {
 		n.cut[3] = true
 		n.run(time.Second)
 
+		if stored := n.disks[2].Duration; stored != want {
+			t.Errorf("with a timeout of %v, the voter has stored %v, want %v", timeout, stored, want)
+		}
 		if got := n.outlasts(); got < want*8/10 || got >= want {
 			t.Errorf("with a voter's timeout of %v, the leader stays confirmed for %v, want nearly %v", timeout, got, want)
 		}
@@ -189,6 +192,9 @@ func TestWindowSurvivesRestartsWithShorterElectionTimeout(t *testing.T) {
 
 func TestWindowEndsWhenTheMissingVoterReturns(t *testing.T) {
 	n := newDegradedNet(t, 3)
+	n.restart(2, time.Second)
+	n.elect(1, 5, 2)
+	n.run(time.Second)
 	n.cut[3] = false
 	n.run(2*requestEvery + 10*ms)
 

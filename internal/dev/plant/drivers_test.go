@@ -509,7 +509,7 @@ var driverBugs = []driverBug{
 	{
 		name: "a voter's restart erases its window",
 		file: "internal/core/engine/leader_window.go",
-		old:  "until: c.now + w.Duration,",
+		old:  "until: end, ",
 		new:  "",
 		test: "TestWindowsKeepLeadersApart",
 	},

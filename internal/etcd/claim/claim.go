@@ -17,6 +17,9 @@ import (
 	"github.com/raftdv/dv/internal/etcd/redirect"
 )
 
+// maxWithdrawals bounds the attempts of a withdrawal that fails because users or roles have changed meanwhile.
+const maxWithdrawals = 3
+
 var errWatchEnded = errors.New("the member stopped watching the current holder, probably to shut down: call again")
 
 // A claim is the place in a queue that one call asks for.
@@ -204,10 +207,16 @@ func (c *claim) withdraw() {
 	}
 
 	// The call's own context is usually canceled.
-	_, _ = c.client.Txn(withdrawing(c.client.Ctx())).
-		If(clientv3.Compare(clientv3.ModRevision(c.key), "=", c.written.Revision)).
-		Then(clientv3.OpDelete(c.key)).
-		Commit()
+	ctx := withdrawing(c.client.Ctx())
+	for range maxWithdrawals {
+		_, err := c.client.Txn(ctx).
+			If(clientv3.Compare(clientv3.ModRevision(c.key), "=", c.written.Revision)).
+			Then(clientv3.OpDelete(c.key)).
+			Commit()
+		if !errors.Is(err, rpctypes.ErrAuthOldRevision) {
+			return
+		}
+	}
 }
 
 // found returns the first key that operation i of a transaction has read, or nil.

@@ -129,6 +129,7 @@ type call struct {
 
 	cancelsAtWrite bool
 	refusal        atomic.Pointer[error] // if set, the result of every request but the cleanup
+	usersChange    atomic.Bool           // whether users change before the cleanup's first request is applied
 
 	cancel   context.CancelFunc
 	watching chan struct{} // receives when the call begins to wait for a key
@@ -225,6 +226,9 @@ func (c *call) DeleteRange(
 func (c *call) admit(ctx context.Context) error {
 	if ctx.Value(callKey{}) == nil {
 		<-c.cleanup
+		if c.usersChange.Swap(false) {
+			return rpctypes.ErrGRPCAuthOldRevision
+		}
 	} else if err := c.refusal.Load(); err != nil {
 		return *err
 	}
@@ -409,6 +413,17 @@ func TestCallThatFailsForItsExpiredTokenKeepsItsPlace(t *testing.T) {
 
 		if err := c.finish(); !errors.Is(err, rpctypes.ErrInvalidAuthToken) || q.own() == nil {
 			t.Errorf("got the error %v and the key %v, want ErrInvalidAuthToken and the key", err, q.own())
+		}
+	})
+}
+
+func TestWithdrawalIsRepeatedAfterAChangeOfUsers(t *testing.T) {
+	forEachService(t, func(t *testing.T, q queue, s service) {
+		c := q.call(s)
+		c.usersChange.Store(true)
+		c.cancel()
+		if _ = c.finish(); q.own() != nil {
+			t.Error("the key is left behind")
 		}
 	})
 }

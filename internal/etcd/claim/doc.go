@@ -1,5 +1,5 @@
-// Package claim serves Lock and Campaign, so that a canceled call never releases what a later call has acquired, and
-// never brings back what a later call has released.
+// Package claim serves Lock and Campaign, so that a call that was abandoned during its wait neither releases what a
+// later call has acquired, nor brings back what a later call has released.
 //
 // Both calls add a key to a queue under the lock's name, and succeed when no older key is left. The key is named after
 // the client's lease, so a client that gives up and calls again uses the same key. In etcd, the second call takes the
@@ -15,6 +15,7 @@
 // After a success, no call that wrote earlier can delete the key, because its write is not the last. Neither can one
 // that writes later, because it finds the key first in the queue. Rule 4 is needed because a member cannot tell whether
 // a client still waits: while the member was cut off, the client may have acquired and released the key elsewhere.
+// The first write itself can arrive that late too, as in etcd.
 //
 // The keys are those of etcd's package concurrency, so its clients and stock members share the queue. Their own calls
 // keep the race.

@@ -137,6 +137,8 @@ func (w *world) failf(format string, args ...any) {
 	}
 }
 
+func valueOf(call int) string { return fmt.Sprint("value of call ", call) }
+
 // resume replays call i, and records its next request or its result.
 func (w *world) resume(i int) {
 	c := &w.calls[i]
@@ -158,7 +160,7 @@ func (w *world) resume(i int) {
 
 	c.pending = nil
 	if w.campaigns {
-		c.err = call.campaign(r, fmt.Sprint("value of call ", i))
+		c.err = call.campaign(r, valueOf(i))
 	} else {
 		_, c.err = call.lock(r)
 	}
@@ -198,6 +200,8 @@ func (w *world) commit(i int, r *request) (*pb.TxnResponse, error) {
 		w.failf("call %d has created a key that it wrote earlier", i)
 	case before.exists() && before.value != after.value && (c.wrote || !w.campaigns):
 		w.failf("call %d has replaced the value %q", i, before.value)
+	case w.campaigns && !c.wrote && after.value != valueOf(i):
+		w.failf("call %d has joined the queue without its value", i)
 	case c.blind && before.exists():
 		w.failf("call %d has taken a key over although it was canceled before it found one", i)
 	}
@@ -308,7 +312,11 @@ func (w *world) movesOfCall(i int) (moves []move) {
 	})
 	add(r.txn != nil && w.left.losses > 0, "loses a request or its response", func(w *world) {
 		w.left.losses--
-		w.mayHold = w.store.own().exists()
+
+		// A Lock withdraws after a failed read, but a candidate keeps its place.
+		if len(r.txn.Compare) > 0 || w.campaigns {
+			w.mayHold = w.store.own().exists()
+		}
 		w.lose(i, rpctypes.ErrGRPCTimeout)
 	})
 	add(r.txn == nil && !w.store.get(r.watched).exists(), "wakes up", func(w *world) { w.answer(i, nil, nil) })

@@ -24,6 +24,8 @@ const (
 	streamGrace = 100 * time.Millisecond
 	// lockGrace is how long a call of Lock or Campaign may stay queued once the streams have ended.
 	lockGrace = 500 * time.Millisecond
+	// maxWithdrawalWait bounds the wait for the calls of Lock or Campaign that outlive the gRPC servers.
+	maxWithdrawalWait = time.Second
 )
 
 // A Shutdown terminates the client calls that would otherwise delay a server's shutdown until its
@@ -33,8 +35,10 @@ type Shutdown struct {
 	ended      context.Context // done when streams must end
 	endStreams context.CancelFunc
 
-	mu       sync.Mutex      // guards requests
-	requests *sync.WaitGroup // counts the requests that began since End was last called
+	mu        sync.Mutex      // guards the fields below
+	requests  *sync.WaitGroup // counts the requests that began since End was last called
+	locks     int             // the running calls of Lock or Campaign
+	lockEnded chans.Broadcast
 
 	reading sync.RWMutex // guards closed, and is held for reading while the store is read
 	closed  bool
@@ -69,12 +73,42 @@ func (s *Shutdown) End(ctx context.Context) {
 	s.endStreams()
 }
 
-// Close must be called before the server closes its store. Calls that outlive the gRPC servers do
-// not read the store afterwards.
+// Close must be called before the server stops and closes its store. Calls that outlive the gRPC servers do not read the
+// store afterwards.
+//
+// On a TLS port, etcd cancels the running calls without waiting for them. Close therefore lets those of Lock and
+// Campaign withdraw their keys.
 func (s *Shutdown) Close() {
+	s.awaitLocks()
+
 	s.reading.Lock()
 	defer s.reading.Unlock()
 	s.closed = true
+}
+
+func (s *Shutdown) awaitLocks() {
+	timeout := time.After(maxWithdrawalWait)
+	for {
+		s.mu.Lock()
+		running, ended := s.locks, s.lockEnded.Next()
+		s.mu.Unlock()
+		if running == 0 {
+			return
+		}
+
+		select {
+		case <-ended:
+		case <-timeout:
+			return
+		}
+	}
+}
+
+func (s *Shutdown) countLocks(delta int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.locks += delta
+	s.lockEnded.Wake()
 }
 
 // begin counts a request. The caller must call Done on the result when the request has finished.
@@ -180,6 +214,9 @@ func (s *Shutdown) serveLock(
 	ctx context.Context, req lockRequest, handler grpc.UnaryHandler, store func() mvcc.WatchableKV,
 ) (any, error) {
 	s.init()
+	s.countLocks(1)
+	defer s.countLocks(-1)
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 

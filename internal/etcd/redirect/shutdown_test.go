@@ -92,3 +92,24 @@ func TestLockCallDoesNotReadStoreAfterShutdown(t *testing.T) {
 		}
 	})
 }
+
+func TestCloseWaitsBrieflyForWithdrawalOfCanceledLock(t *testing.T) {
+	for _, takes := range []time.Duration{maxWithdrawalWait / 2, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			var s Shutdown
+			withdraw := func(context.Context, any) (any, error) {
+				time.Sleep(takes)
+				return nil, context.Canceled
+			}
+			go s.serveLock(t.Context(), &v3lockpb.LockRequest{}, withdraw, nil)
+			synctest.Wait()
+
+			began := time.Now()
+			s.Close()
+			if waited, want := time.Since(began), min(takes, maxWithdrawalWait); waited != want {
+				t.Errorf("Close() waited for %v, want %v", waited, want)
+			}
+			time.Sleep(takes)
+		})
+	}
+}

@@ -70,7 +70,7 @@ func refuseWrite(ctx context.Context, cause error) error {
 }
 
 // endWhenUnfit returns a handler that interrupts a call of Lock or Campaign. The watch on which it waits would
-// never fire at an unfit member. The call's key stays, and a call with the same lease at another member resumes it.
+// never fire at an unfit member. The call withdraws its key, and its client must call another member.
 func endWhenUnfit(f Fitness, handler grpc.UnaryHandler) grpc.UnaryHandler {
 	return func(ctx context.Context, req any) (any, error) {
 		ctx, cancel := context.WithCancel(ctx)
