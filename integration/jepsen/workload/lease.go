@@ -33,8 +33,8 @@ const (
 	leasesPerMember = 4
 	// renewOneIn is the average number of client operations per renewal.
 	renewOneIn = 50
-	// revokeOneIn is the average number of client operations per revocation.
-	revokeOneIn = 100
+	// revokeOneIn is the average number of leases per revocation.
+	revokeOneIn = 3
 	// timeToLiveOneIn is the average number of client operations per request for a time to live.
 	timeToLiveOneIn = 4
 	// lateThreshold is how long a key may outlive its lease before the expiry counts as late. etcd
@@ -45,8 +45,9 @@ const (
 // leases is the lease workload. In addition to the regular clients, it runs one lease holder for
 // each member. A holder grants a lease, attaches a key, and renews the lease through its member
 // until a renewal fails or a random hold time has elapsed. It then starts over with a new lease. A
-// partitioned leader therefore receives renewals for as long as it answers them. The regular
-// clients read the keys to observe when they expire, ask for the times to live, and revoke a few leases.
+// partitioned leader therefore receives renewals for as long as it answers them. Sometimes the holder
+// finally revokes its lease through the next member, and tries to renew it once more. The regular
+// clients read the keys to observe when they expire, and ask for the times to live.
 type leases struct {
 	mu   sync.Mutex
 	live []*lease
@@ -69,6 +70,10 @@ func (w *leases) runBackground(ctx context.Context, p *process, i int, stop <-ch
 		case held != nil:
 			op.Value = held.Value
 			if p.work(ctx, i, &op); op.Type != history.OK || time.Now().After(until) {
+				if rng.IntN(revokeOneIn) == 0 {
+					p.work(ctx, (i+1)%p.Members, &history.Op{Workload: leaseName, F: "revoke", Value: held.Value})
+					p.work(ctx, i, &history.Op{Workload: leaseName, F: "renew", Value: held.Value})
+				}
 				w.mu.Lock()
 				held.held, held = false, nil
 				w.mu.Unlock()
@@ -102,9 +107,6 @@ func (w *leases) next(l *Load) history.Op {
 	switch {
 	case l.rng.IntN(renewOneIn) == 0:
 		op.F = "renew"
-	case l.rng.IntN(revokeOneIn) == 0:
-		op.F = "revoke"
-		op.Value = w.live[l.rng.IntN(len(w.live))].Value
 	case l.rng.IntN(timeToLiveOneIn) == 0:
 		op.F = "time-to-live"
 	}
@@ -273,5 +275,5 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 	if there != nil {
 		overdue = there.Begin - tried - time.Duration(grant.Value.TTL)*time.Second
 	}
-	return gone != nil && !revoked, overdue
+	return gone != nil, overdue
 }

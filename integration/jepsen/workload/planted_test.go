@@ -373,7 +373,7 @@ func TestCheckersFindPlantedBugs(t *testing.T) {
 				return b.found(results) || b.kinds[0] == "lost" && results[1].Verdict == Invalid
 			})
 			if !b.found(results) {
-				t.Errorf("checker %s reported none of %v; its anomalies are %+v", b.checker, b.kinds, results[len(results)-1].Counts)
+				t.Errorf("checker %s reported none of %v: %+v", b.checker, b.kinds, results[len(results)-1])
 			}
 			for _, r := range results {
 				for _, a := range r.Anomalies {

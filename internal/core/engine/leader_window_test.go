@@ -287,6 +287,11 @@ func (r *windowRun) disturb() {
 		r.restart(id, []time.Duration{200 * ms, time.Second, 3 * time.Second}[r.rng.IntN(3)])
 		delete(r.leaders, id)
 		r.join(id, r.terms[id])
+
+		// A restart matters most if an election follows at once.
+		if r.rng.IntN(2) == 0 {
+			r.holdElection()
+		}
 	case 7, 8:
 		r.join(id, r.term)
 	case 9, 10:
@@ -355,7 +360,7 @@ func (r *windowRun) check() error {
 
 func TestWindowsKeepLeadersApart(t *testing.T) {
 	inWindow := 0
-	for seed := range sweep.Size[uint64](4, 400) {
+	for seed := range sweep.Size[uint64](12, 400) {
 		r := &windowRun{
 			windowNet: newWindowNet(t, 3+2*int(seed%4/3)),
 			rng:       rand.New(rand.NewPCG(seed, 0)),

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -403,20 +404,26 @@ func TestAllInterleavingsOfTwoCalls(t *testing.T) {
 	forEachStart(t, budget{calls: 2, losses: 1, releases: 1, proclamations: 1, latecomers: sweep.Size(0, 1)}, explore)
 }
 
+// chooseMove makes the moves rare that end calls early, because few calls would otherwise reach their turn.
+func chooseMove(rng *rand.Rand, moves []move) move {
+	for {
+		m := moves[rng.IntN(len(moves))]
+		if !disruption.MatchString(m.text) || rng.IntN(5) == 0 {
+			return m
+		}
+	}
+}
+
+var disruption = regexp.MustCompile("expires|canceled|loses|leaves")
+
 func TestInterleavingsOfThreeCalls(t *testing.T) {
 	events := budget{calls: 3, losses: 2, releases: 2, proclamations: 1, latecomers: 1}
 	forEachStart(t, events, func(t *testing.T, start *world) {
-		for seed := range sweep.Size[uint64](3_000, 300_000) {
+		for seed := range sweep.Size[uint64](2_000, 200_000) {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			w := start
 			for moves := w.moves(); len(moves) > 0; moves = w.moves() {
-				// The last move is usually the expiry, after which little can happen.
-				choice := rng.IntN(len(moves))
-				if choice == len(moves)-1 {
-					choice = rng.IntN(len(moves))
-				}
-
-				w = w.after(moves[choice])
+				w = w.after(chooseMove(rng, moves))
 				if w.fault != "" {
 					t.Fatalf("seed %d: %s", seed, w.report())
 				}
