@@ -182,9 +182,9 @@ instead. Verify then names that certificate and no member.
 Exit codes:
   0  proven
   1  not proven
-  2  undecided: the cluster has no peer TLS, the certificate matches several members
-     or has expired, the evidence names two certificates, or the file cannot be read
-     or is from a later release`,
+  2  undecided: the cluster has no peer TLS, the certificate matches several members,
+     has expired or has a key of an unknown kind, the evidence names two certificates,
+     or the file cannot be read or is from a later release`,
 		Example: `  raftdv evidence verify 8e9e05c52164694d.evidence --cacert=ca.pem --members=members.json`,
 		Args:    cobra.ExactArgs(1),
 		PreRunE: cli.RequireFiles,

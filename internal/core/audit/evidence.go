@@ -2,6 +2,7 @@ package audit
 
 import (
 	"bytes"
+	"crypto/x509"
 	"errors"
 	"fmt"
 
@@ -118,6 +119,11 @@ func (e *Evidence) check() error {
 	case !e.isSigned():
 		return errors.New("a statement in the evidence has no valid signature by the accused member's key")
 	case e.NamesCertificate && len(e.Certificates()) == 0:
+		for _, k := range e.keys() {
+			if _, err := x509.ParseCertificates(k.chain); err != nil {
+				return errCannotCheck(err)
+			}
+		}
 		return errors.New("the evidence lacks the certificate that it accuses")
 	}
 	return nil
@@ -165,7 +171,8 @@ func (e *Evidence) Bytes() []byte {
 
 // ParseEvidence decodes the output of Evidence.Bytes. It fails unless both halves are signed and
 // contradict each other. The caller must use Evidence.Verify to establish who owns the keys. The
-// error wraps format.ErrLater for evidence of a later release.
+// error wraps format.ErrLater for evidence of a later release, and ErrUndecided if the accused certificate
+// cannot be parsed.
 func ParseEvidence(b []byte) (*Evidence, error) {
 	b, marked := bytes.CutPrefix(b, []byte(certificateMark))
 

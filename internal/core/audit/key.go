@@ -4,6 +4,7 @@ import (
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/mldsa"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/sha256"
@@ -43,8 +44,9 @@ type binding struct {
 	Public [ed25519.PublicKeySize]byte
 }
 
-// maxKey bounds the encoded size of a key and its certificates, in bytes.
-const maxKey = 16 << 10
+// maxKey bounds the encoded size of a key and its certificates, in bytes. It has room for seven
+// certificates with the largest keys that TLS accepts, those of ML-DSA-87.
+const maxKey = 64 << 10
 
 // bindingDomain prevents a TLS handshake signature from being accepted as the signature of a
 // binding. It is longer than the 64-byte prefix of signed handshake data, half of which a client
@@ -116,7 +118,12 @@ func certify(b binding, cert *tls.Certificate) (*Key, error) {
 			return nil, fmt.Errorf("a private key of type %T cannot sign", cert.PrivateKey)
 		}
 
-		_, opts := algorithm(signer.Public())
+		kind, opts := algorithm(signer.Public())
+		if kind == x509.UnknownSignatureAlgorithm {
+			return nil, fmt.Errorf("the peer certificate has a key of the unknown type %T: "+
+				"use ECDSA, Ed25519, RSA or ML-DSA", signer.Public())
+		}
+
 		var err error
 		signature, err = crypto.SignMessage(signer, rand.Reader, b.message(), opts)
 		if err != nil {
@@ -129,18 +136,33 @@ func certify(b binding, cert *tls.Certificate) (*Key, error) {
 	encoded = appendBytes(encoded, chain)
 	encoded = appendBytes(encoded, signature)
 
-	// Parsing applies the size limit that the peers will apply.
+	if len(encoded) > maxKey {
+		return nil, fmt.Errorf("the certificates and their signature take %d bytes, and peers accept %d: "+
+			"use a shorter chain", len(encoded), maxKey)
+	}
 	return ParseKey(encoded)
 }
 
+// algorithm returns how a certificate with the given key signs a binding, or x509.UnknownSignatureAlgorithm.
 func algorithm(public crypto.PublicKey) (x509.SignatureAlgorithm, crypto.SignerOpts) {
-	switch public.(type) {
+	switch public := public.(type) {
 	case *ecdsa.PublicKey:
 		return x509.ECDSAWithSHA256, crypto.SHA256
 	case *rsa.PublicKey:
 		return x509.SHA256WithRSAPSS, &rsa.PSSOptions{SaltLength: rsa.PSSSaltLengthEqualsHash, Hash: crypto.SHA256}
+	case ed25519.PublicKey:
+		return x509.PureEd25519, crypto.Hash(0)
+	case *mldsa.PublicKey:
+		switch public.Parameters() {
+		case mldsa.MLDSA44():
+			return x509.MLDSA44, crypto.Hash(0)
+		case mldsa.MLDSA65():
+			return x509.MLDSA65, crypto.Hash(0)
+		case mldsa.MLDSA87():
+			return x509.MLDSA87, crypto.Hash(0)
+		}
 	}
-	return x509.PureEd25519, crypto.Hash(0)
+	return x509.UnknownSignatureAlgorithm, nil
 }
 
 // A Roster holds the trusted information that is needed to verify the owner of a key.
@@ -220,9 +242,10 @@ func (k *Key) VerifyCertificate(r *Roster) (*x509.Certificate, error) {
 
 // certificate verifies and returns the certificate that signed the key.
 func (k *Key) certificate(r *Roster) (*x509.Certificate, error) {
+	// The parser also fails for valid certificates, such as those with an elliptic curve that it does not know.
 	chain, err := x509.ParseCertificates(k.chain)
 	if err != nil {
-		return nil, fmt.Errorf("invalid certificate for the signing key: %w", err)
+		return nil, errCannotCheck(err)
 	}
 
 	leaf := chain[0]
@@ -232,6 +255,9 @@ func (k *Key) certificate(r *Roster) (*x509.Certificate, error) {
 	}
 
 	kind, _ := algorithm(leaf.PublicKey)
+	if kind == x509.UnknownSignatureAlgorithm {
+		return nil, errCannotCheck(fmt.Errorf("%q has a key of an unknown kind", leaf.Subject))
+	}
 	if err := leaf.CheckSignature(kind, k.message(), k.signature); err != nil {
 		return nil, fmt.Errorf("the key is not signed by its certificate: %w", err)
 	}
@@ -242,8 +268,21 @@ func (k *Key) certificate(r *Roster) (*x509.Certificate, error) {
 		return nil, fmt.Errorf("%w: %w: repeat the verification for an earlier time "+
 			"at which the evidence is known to have existed", ErrUndecided, err)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("invalid certificate for the signing key: %w", err)
+	if err == nil {
+		return leaf, nil
 	}
-	return leaf, nil
+
+	// The error of Verify does not tell a false signature from one that it cannot check.
+	for _, c := range chain {
+		if c.SignatureAlgorithm == x509.UnknownSignatureAlgorithm {
+			return nil, errCannotCheck(fmt.Errorf("%q is signed with a key of an unknown kind", c.Subject))
+		}
+	}
+	return nil, fmt.Errorf("invalid certificate for the signing key: %w", err)
+}
+
+// errCannotCheck returns the error for a certificate that this program does not understand. A later release may
+// have accepted that certificate, so the error must not clear its member.
+func errCannotCheck(cause error) error {
+	return fmt.Errorf("%w: cannot check its certificate: %w: try the latest release of raftdv", ErrUndecided, cause)
 }

@@ -31,8 +31,10 @@ type Authority struct {
 }
 
 // NewAuthority returns a root authority with the given common name and a new key.
-func NewAuthority(name string) *Authority {
-	key := newKey()
+func NewAuthority(name string) *Authority { return NewAuthorityWithKey(name, newKey()) }
+
+// NewAuthorityWithKey is like [NewAuthority], but uses the given private key.
+func NewAuthorityWithKey(name string, key crypto.Signer) *Authority {
 	template := authorityTemplate(name)
 	self := &Authority{Certificate: template, key: key}
 	return &Authority{Certificate: self.sign(template, key), key: key}
@@ -40,7 +42,11 @@ func NewAuthority(name string) *Authority {
 
 // Intermediate returns a new authority whose certificate a has signed.
 func (a *Authority) Intermediate(name string) *Authority {
-	key := newKey()
+	return a.IntermediateWithKey(name, newKey())
+}
+
+// IntermediateWithKey is like [Authority.Intermediate], but gives the new authority the given private key.
+func (a *Authority) IntermediateWithKey(name string, key crypto.Signer) *Authority {
 	return &Authority{Certificate: a.sign(authorityTemplate(name), key), key: key, parent: a}
 }
 

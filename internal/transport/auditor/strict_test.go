@@ -1,6 +1,8 @@
 package auditor
 
 import (
+	"crypto/mldsa"
+	"crypto/tls"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -30,6 +32,25 @@ func TestStrictModeNeedsCertificateThatPeersAccept(t *testing.T) {
 		if err := start(Config{TLS: c.tls, Strict: true}).CheckStrict(); (err == nil) != c.valid {
 			t.Errorf("%s: CheckStrict() = %v, want valid = %v", name, err, c.valid)
 		}
+	}
+}
+
+func TestStrictModeAcceptsMLDSACertificate(t *testing.T) {
+	key, err := mldsa.GenerateKey(mldsa.MLDSA87())
+	if err != nil {
+		t.Fatal(err)
+	}
+	root := testcert.NewAuthorityWithKey("peers", key)
+	issuer := root.IntermediateWithKey("between", key)
+	cert := issuer.IssueRequest(testcert.Request{Hosts: []string{"192.0.2.1"}, Key: key})
+
+	s := start(Config{
+		TLS:       root.Files(t, "192.0.2.1"),
+		TLSConfig: &tls.Config{Certificates: []tls.Certificate{cert}},
+		Strict:    true,
+	})
+	if err := s.CheckStrict(); err != nil {
+		t.Error(err)
 	}
 }
 
