@@ -16,7 +16,7 @@ func TestReleasedForcedFileStaysReadable(t *testing.T) {
 
 	cfg, path, _ := memberConfig(t)
 	cfg.ForceNewCluster = true
-	if err := CheckForced(cfg, members); err != nil {
+	if err := CheckForced(cfg, startWith(members...)); err != nil {
 		t.Fatal(err)
 	}
 	want, _ := os.ReadFile(sample)

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/config"
@@ -44,13 +46,60 @@ const forcedVersion = 1
 // A forcedRecord is the content of forcedFile, in JSON.
 type forcedRecord struct {
 	Version int      `json:"version"`
-	Members []uint64 `json:"members"` // before the forced start
+	Members []uint64 `json:"members"` // includes all voters from before the forced start
 }
 
-// CheckForced is called at every start from a WAL, with the members that its log lists. It returns an error if
-// --force-new-cluster was left set while members were added. This member would remove them from its own list and
-// serve alone, while they could go on as a majority, and each side would lose the other's writes.
-func CheckForced(cfg config.ServerConfig, members []uint64) error {
+// A Start describes what a member has found in its data directory.
+type Start struct {
+	Self uint64
+	// Snapshot may be nil, Log has the entries that follow it, and Commit is the result of [StartCommit].
+	Snapshot *raftpb.Snapshot
+	Log      []*raftpb.Entry
+	Commit   uint64
+	Database Database
+}
+
+// committed returns the last index in the log that is known to be committed. After a crash, the database can have
+// applied entries beyond the WAL's commit index.
+func (s Start) committed() uint64 {
+	if isReplaced(s.Log, s.Database) {
+		return s.Commit
+	}
+	return max(s.Commit, s.Database.ConsistentIndex())
+}
+
+// configurations returns the voters of each configuration from the last committed one to the end of the log. They
+// include voters whose addition etcd has rejected, because the log does not show that.
+func (s Start) configurations() (all [][]uint64) {
+	voters := make(map[uint64]bool)
+	for _, id := range s.Snapshot.GetMetadata().GetConfState().GetVoters() {
+		voters[id] = true
+	}
+
+	committed := s.committed()
+	for _, e := range s.Log {
+		var change raftpb.ConfChange
+		if e.GetType() != raftpb.EntryConfChange || proto.Unmarshal(e.Data, &change) != nil {
+			continue
+		}
+
+		if e.GetIndex() > committed {
+			all = append(all, slices.Sorted(maps.Keys(voters)))
+		}
+		switch change.GetType() {
+		case raftpb.ConfChangeAddNode: // This also promotes a learner. etcd never demotes a voter.
+			voters[change.GetNodeId()] = true
+		case raftpb.ConfChangeRemoveNode:
+			delete(voters, change.GetNodeId())
+		}
+	}
+	return append(all, slices.Sorted(maps.Keys(voters)))
+}
+
+// CheckForced is called at every start from a WAL. It returns an error if --force-new-cluster was left set while
+// voters were added that could form a majority without this member. This member would remove them from its own list
+// and serve alone, while they went on, and each side would lose the other's writes.
+func CheckForced(cfg config.ServerConfig, s Start) error {
 	path := filepath.Join(cfg.MemberDir(), forcedFile)
 	previous, err := readForced(path)
 	switch {
@@ -62,21 +111,38 @@ func CheckForced(cfg config.ServerConfig, members []uint64) error {
 	case !cfg.ForceNewCluster:
 		return durable.Remove(path)
 	default:
-		if i := slices.IndexFunc(members, previous.lacks); i >= 0 {
-			return fmt.Errorf("--force-new-cluster is still set although member %s was added after it took effect, so "+
-				"this start would split the cluster: remove the flag, or delete %s if the other members are lost again",
-				types.ID(members[i]), path)
+		if added := previous.addedMajority(s); added != nil {
+			return fmt.Errorf("--force-new-cluster is still set although the voters %s were added after it took effect, "+
+				"and can form a majority without this member, so this start would split the cluster: "+
+				"remove the flag, or delete %s if the other members are lost again", added, path)
 		}
 	}
 
 	if !cfg.ForceNewCluster {
 		return nil
 	}
-	text, _ := json.Marshal(forcedRecord{Version: forcedVersion, Members: members}) // It cannot fail for this type.
+	voters := slices.Concat(s.configurations()...)
+	slices.Sort(voters)
+	text, _ := json.Marshal(forcedRecord{Version: forcedVersion, Members: slices.Compact(voters)}) // It cannot fail.
 	return durable.Write(path, text)
 }
 
-func (r forcedRecord) lacks(id uint64) bool { return !slices.Contains(r.Members, id) }
+// addedMajority returns voters that were added after the forced start and are a majority of some configuration of s,
+// or nil.
+func (r forcedRecord) addedMajority(s Start) types.IDSlice {
+	for _, voters := range s.configurations() {
+		var added types.IDSlice
+		for _, id := range voters {
+			if id != s.Self && !slices.Contains(r.Members, id) {
+				added = append(added, types.ID(id))
+			}
+		}
+		if len(added) > len(voters)/2 {
+			return added
+		}
+	}
+	return nil
+}
 
 func readForced(path string) (r forcedRecord, err error) {
 	text, err := os.ReadFile(path)

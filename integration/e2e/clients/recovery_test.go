@@ -166,27 +166,44 @@ func TestForcedLeaderKeepsWritesThatFollowerHasAnsweredEarly(t *testing.T) {
 	}
 }
 
-func TestMemberDoesNotForceAgainAfterClusterHasGrown(t *testing.T) {
+func TestMemberForcesAgainUnlessAddedVotersAreMajority(t *testing.T) {
 	t.Parallel()
+	const addAtOnce = "--strict-reconfig-check=false"
+	absent := []string{"http://127.0.0.1:1"}
+
 	c := start(t, cluster.Config{Size: 1})
 	m := c.Members()[0]
-	m.Stop()
-	c.SetArgs([]string{forceFlag})
-	c.check(m.Restart(c.ctx))
-	c.check(errorOf(c.client(m).MemberAddAsLearner(c.ctx, []string{"http://127.0.0.1:1"})))
-	m.Stop()
-
-	if err := m.Restart(c.ctx); err == nil || c.countInLog(m, "would split the cluster") == 0 {
-		t.Fatalf("the second forced start returned %v, want a refusal", err)
+	force := func() error {
+		m.Kill()
+		c.SetArgs([]string{forceFlag, addAtOnce})
+		defer c.SetArgs(nil)
+		return m.Restart(c.ctx)
+	}
+	expectMembers := func(want int) {
+		t.Helper()
+		list, err := c.client(m).MemberList(c.ctx)
+		c.check(err)
+		if len(list.Members) != want {
+			t.Fatalf("the members are %v, want %d", list.Members, want)
+		}
 	}
 
-	c.SetArgs(nil)
-	c.check(m.Restart(c.ctx))
-	list, err := c.client(m).MemberList(c.ctx)
-	c.check(err)
-	if len(list.Members) != 2 {
-		t.Errorf("the members are %v, want the added one too", list.Members)
+	c.check(force())
+	c.check(errorOf(c.client(m).MemberAddAsLearner(c.ctx, absent)))
+	c.check(force())
+	expectMembers(1)
+
+	c.check(errorOf(c.client(m).MemberAdd(c.ctx, absent)))
+	c.check(force())
+	expectMembers(1)
+
+	c.check(errorOf(c.Add(c.ctx)))
+	c.check(errorOf(c.client(m).MemberAdd(c.ctx, absent)))
+	if err := force(); err == nil || c.countInLog(m, "would split the cluster") == 0 {
+		t.Fatalf("the forced start of one of three voters returned %v, want a refusal", err)
 	}
+	c.check(m.Restart(c.ctx))
+	expectMembers(3)
 }
 
 // A candidate is the result of the commands in early-answers.md for one survivor.

@@ -101,11 +101,14 @@ var raftHooks = []hook{
 	{
 		name: "prepare-wal",
 		purpose: "A member that starts applies all member changes in its log but the last before it campaigns. It " +
-			"does not start if --force-new-cluster was left set while members were added.",
+			"does not start if --force-new-cluster was left set while a majority of the voters was added.",
 		flag: modeOff,
 		pkg:  "etcdserver",
 		in:   "bootstrapWALFromSnapshot",
-		edit: insertBeforeIf{cond: "cfg.ForceNewCluster", stmt: "if err := bwal.dvPrepare(cfg); err != nil {\nreturn nil, err\n}"},
+		edit: insertBeforeIf{
+			cond: "cfg.ForceNewCluster",
+			stmt: "if err := bwal.dvPrepare(cfg, ci); err != nil {\nreturn nil, err\n}",
+		},
 	},
 	{
 		name:    "force-new-cluster",

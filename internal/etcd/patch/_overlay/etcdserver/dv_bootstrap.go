@@ -2,19 +2,25 @@ package etcdserver
 
 import (
 	"go.etcd.io/etcd/server/v3/config"
-	serverstorage "go.etcd.io/etcd/server/v3/storage"
+	"go.etcd.io/etcd/server/v3/etcdserver/cindex"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // dvPrepare corrects the commit index that was read from the WAL, and checks that the member may start. If not, it
 // closes the WAL.
-func (wal *bootstrappedWAL) dvPrepare(cfg config.ServerConfig) error {
+func (wal *bootstrappedWAL) dvPrepare(cfg config.ServerConfig, ci cindex.ConsistentIndexer) error {
 	if commit := etcdhook.StartCommit(wal.ents, wal.st.GetCommit()); commit > wal.st.GetCommit() {
 		wal.st.Commit = &commit
 	}
 
-	err := etcdhook.CheckForced(cfg, serverstorage.GetEffectiveNodeIDsFromWALEntries(wal.lg, wal.snapshot, wal.ents))
+	err := etcdhook.CheckForced(cfg, etcdhook.Start{
+		Self:     uint64(wal.meta.nodeID),
+		Snapshot: wal.snapshot,
+		Log:      wal.ents,
+		Commit:   wal.st.GetCommit(),
+		Database: ci,
+	})
 	if err != nil {
 		wal.w.Close()
 	}
