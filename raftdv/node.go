@@ -357,7 +357,9 @@ func (n *Node) Campaign(ctx context.Context) error { return n.raft.Campaign(ctx)
 // raft.Node.TransferLeadership does. Any member may ask, and nothing limits how often, so a faulty
 // member can cause any number of elections this way.
 //
-// With Config.PlaceLeader, transferee then leads for as long as it is healthy, whatever its priority and distance.
+// With Config.PlaceLeader, transferee then leads for ten minutes if it stays healthy, whatever its priority and
+// distance. Use Config.LeaderPriority for a lasting preference.
+//
 // A leader that is about to stop, and should lead again afterwards, can simply call Stop.
 func (n *Node) TransferLeadership(ctx context.Context, lead, transferee uint64) {
 	end := n.transport.BeginTransferRequest(ctx, transferee, true)

@@ -11,8 +11,8 @@ import (
 )
 
 // This file checks that within three minutes of the last fault, no healthy voter is clearly better than the leader,
-// unless the operator has chosen that leader (invariant E7). It judges by the true delays of the links, and
-// deliberately shares no code with package placement.
+// unless the operator has chosen that leader in the last ten minutes (invariant E7). It judges by the true delays of
+// the links, and deliberately shares no code with package placement.
 
 const checkE7 = "E7"
 
@@ -21,6 +21,10 @@ const (
 	placedWithin = 3 * time.Minute
 	// recoveredWithin is the time after the last fault from which no leader has a reason to give up.
 	recoveredWithin = 30 * time.Second
+	// choiceLasts is how long the operator's choice overrides placement. choiceMargin covers the election that
+	// follows the choice, and the transfer that follows its end.
+	choiceLasts  = 10 * time.Minute
+	choiceMargin = 5 * time.Second
 	// unreachable is the distance of a voter without direct links to a majority.
 	unreachable = time.Duration(math.MaxInt64)
 )
@@ -52,9 +56,14 @@ func (r *operatorRequest) isOrder(m *raftpb.Message) bool {
 
 // A chosenLeader has won its term because the operator asked for that.
 type chosenLeader struct {
-	m    *member
-	term uint64
-	at   time.Duration
+	m     *member
+	term  uint64
+	at    time.Duration
+	clock time.Duration // m's at that time, because a fault can make it run fast
+}
+
+func (k *bestLeaderCheck) choose(n *node) {
+	k.chosen = chosenLeader{m: n.m, term: n.term, at: k.c.net.Now(), clock: n.m.clock()}
 }
 
 // requested records that n is asked for a transfer.
@@ -64,7 +73,7 @@ func (k *bestLeaderCheck) requested(n *node, to *member, byOperator bool) {
 	case !byOperator:
 		k.disturbed()
 	case to == n.m:
-		k.chosen = chosenLeader{m: to, term: n.term, at: k.c.net.Now()}
+		k.choose(n)
 	default:
 		k.request = operatorRequest{from: n.m, to: to, term: n.term}
 	}
@@ -87,14 +96,14 @@ func (k *bestLeaderCheck) stepped(m *raftpb.Message) {
 
 func (k *bestLeaderCheck) elected(n *node) {
 	if r := &k.request; r.arrived && n.m == r.to && n.term == r.term+1 {
-		k.chosen = chosenLeader{m: n.m, term: n.term, at: k.c.net.Now()}
+		k.choose(n)
 	}
 }
 
 // moved records that n begins a transfer for placement.
 func (k *bestLeaderCheck) moved(n *node) {
 	k.superseded()
-	if n.term == k.chosen.term {
+	if n.term == k.chosen.term && n.m.clock() < k.chosen.clock+choiceLasts-choiceMargin {
 		k.c.fail(checkE7, "%s hands over for placement, although the operator has chosen it", n.m.id)
 	}
 }
@@ -123,8 +132,10 @@ func (k *bestLeaderCheck) look() {
 		return
 	}
 
-	switch {
-	case leader.node.term == k.chosen.term:
+	switch age := c.net.Now() - k.chosen.at; {
+	case k.chosen.m == nil || age > choiceLasts+choiceMargin:
+		k.judge(leader)
+	case leader.node.term == k.chosen.term || age >= choiceLasts-choiceMargin:
 	case k.chosen.at > k.faultAt+recoveredWithin:
 		c.fail(checkE7, "%s leads, although the operator has chosen %s and no fault has followed",
 			leader.id, k.chosen.m.id)

@@ -52,7 +52,7 @@ type Lab struct {
 	// Timeline may use the faults that LabFaults returns.
 	Timeline timeline.Timeline
 	// FirstLeader, if not empty, names the member that leads when the timeline starts. It counts as chosen by
-	// the operator, so placement does not replace it.
+	// the operator, so placement does not replace it for ten minutes.
 	FirstLeader string
 	// Priorities is empty, or holds the leader priority of each member.
 	Priorities []int

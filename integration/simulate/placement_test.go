@@ -126,16 +126,22 @@ func TestBestVoterLeadsAfterRandomFaults(t *testing.T) {
 	}
 }
 
-// E7: "unless the operator has chosen that leader".
-func TestLeaderThatTheOperatorChoseStays(t *testing.T) {
+// E7: "unless the operator has chosen that leader in the last ten minutes".
+func TestLeaderThatTheOperatorChoseStaysForTenMinutes(t *testing.T) {
 	cfg := lightlyLoaded(1, 3)
 	cfg.priority = priorities(0, 0, placement.MinPriority)
 	cfg.hooks.delay = thirdIsAway(60 * time.Millisecond)
 	c := startedCluster(t, cfg, 3, true)
 
-	c.pass(t, placedWithin)
+	c.pass(t, choiceLasts-choiceMargin)
 	if leader := c.mustLead(t); leader.id != 3 || c.checks.bestLeader.chosen.m != leader {
 		t.Errorf("%s leads, and the checker has seen the choice %+v, want member 3", leader.id, c.checks.bestLeader.chosen)
+	}
+
+	c.pass(t, 3*choiceMargin)
+	if leader := c.mustLead(t); leader.id == 3 || c.report.PlacementTransfers != 1 || c.checks.bestLeader.judged == 0 {
+		t.Errorf("%s leads after %d transfers, and was judged %d times",
+			leader.id, c.report.PlacementTransfers, c.checks.bestLeader.judged)
 	}
 }
 

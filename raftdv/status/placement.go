@@ -28,7 +28,7 @@ type LeaderReason string
 const (
 	// LeaderIsBest means that no healthy voter has a higher priority, or is clearly nearer to a majority.
 	LeaderIsBest LeaderReason = "best"
-	// LeaderWasChosen means that the operator has transferred leadership to the leader.
+	// LeaderWasChosen means that the operator has transferred leadership to the leader in the last ten minutes.
 	LeaderWasChosen LeaderReason = "chosen"
 	// LeaderIsMoving means that the leader is about to hand over to a better one.
 	LeaderIsMoving LeaderReason = "moving"

@@ -86,7 +86,7 @@ func (p *Placement) advance() {
 	v.StoredBytes = p.storedBytes
 	v.HasSymptoms = p.health.hasSymptoms()
 	if v.Term != 0 {
-		v.Chosen = v.Term == p.transfers.chosenTerm
+		v.Chosen = p.transfers.isChosen(v.Term)
 		v.Busy = v.Busy || p.transfers.isBusy(v.Term)
 
 		compared := p.health.dataCheck.State().Peers

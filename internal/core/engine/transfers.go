@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/placement"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
@@ -23,8 +24,9 @@ type Transfers struct {
 	busyUntil time.Duration
 	// choice is the successor in the latest request, or 0 if no operator has made it.
 	choice fabric.MemberID
-	// chosenTerm is the term for which the operator has last chosen this member.
-	chosenTerm uint64
+	// chosenTerm is the term for which the operator has last chosen this member. That choice ends at chosenUntil.
+	chosenTerm  uint64
+	chosenUntil time.Duration
 
 	own ownTransfer // zero unless one may have to be aborted
 }
@@ -43,7 +45,7 @@ type ownTransfer struct {
 
 // BeginRequest records that the program is going to ask raft for a transfer. The caller must first pass raft the
 // messages in Output.Raft, and call EndRequest when it has asked raft or given up. If byOperator is set, the
-// successor keeps the leadership for as long as it is healthy.
+// successor keeps the leadership for placement.ChoicePeriod, if it stays healthy.
 func (t *Transfers) BeginRequest(now endpoint.Instant, successor fabric.MemberID, byOperator bool) {
 	t.begin(now)
 	t.waiting++
@@ -71,9 +73,18 @@ func (t *Transfers) request(successor fabric.MemberID, byOperator bool) {
 		t.choice = successor
 	}
 	if t.choice == t.cfg.Self && t.arbiter != nil && t.arbiter.TrustedLeader() == t.cfg.Self {
-		t.chosenTerm = t.arbiter.State().Term
+		t.noteChosen(t.arbiter.State().Term)
 	}
 }
+
+// noteChosen records that the operator has just chosen this member to lead the given term.
+func (t *Transfers) noteChosen(term uint64) {
+	t.chosenTerm = term
+	t.chosenUntil = t.now + placement.ChoicePeriod
+}
+
+// isChosen reports whether the operator's choice of this member for the given term is in force.
+func (t *Transfers) isChosen(term uint64) bool { return term == t.chosenTerm && t.now < t.chosenUntil }
 
 // isRequested reports whether a requested transfer is in progress.
 func (t *Transfers) isRequested() bool { return t.waiting > 0 || t.now < t.busyUntil }
@@ -115,7 +126,7 @@ func (t *Transfers) received(m *raftpb.Message) {
 		}
 	case raftpb.MsgTimeoutNow:
 		if string(m.GetContext()) == chosenContext && t.arbiter != nil && t.arbiter.Claimant() == sender(m) {
-			t.chosenTerm = m.GetTerm() + 1
+			t.noteChosen(m.GetTerm() + 1)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/placement"
 )
 
 // expectTransfers lets d pass, and checks the successors for which raft has been asked since the last call.
@@ -127,4 +128,26 @@ func TestOnlyTheOperatorsSuccessorIsChosen(t *testing.T) {
 	if got := leader.Transfers.chosenTerm; got != 5 {
 		t.Errorf("the leader itself is chosen for term %d, want 5", got)
 	}
+}
+
+func TestChoiceEndsAfterItsPeriodUnlessRepeated(t *testing.T) {
+	leader, _ := damagedLeader(t)
+	choose := func() {
+		leader.Transfers.BeginRequest(leader.now(), 1, true)
+		leader.Transfers.EndRequest(leader.now())
+	}
+	expectAfter := func(d time.Duration, want bool) {
+		t.Helper()
+		leader.at += d
+		leader.Transfers.begin(leader.now())
+		if got := leader.Transfers.isChosen(5); got != want {
+			t.Errorf("at %v, the choice is in force: %v, want %v", leader.Transfers.now, got, want)
+		}
+	}
+
+	choose()
+	expectAfter(placement.ChoicePeriod-time.Second, true)
+	choose()
+	expectAfter(placement.ChoicePeriod-time.Second, true)
+	expectAfter(time.Second, false)
 }

@@ -14,6 +14,6 @@
 // The planners keep these invariants:
 //
 //   - E7: Within three minutes of the last fault, no healthy voter is clearly better than the leader, unless
-//     the operator has chosen that leader.
+//     the operator has chosen that leader within ChoicePeriod.
 //   - E8: The correct members together begin at most MaxTransfersPerHour transfers for placement in any hour.
 package placement

@@ -11,6 +11,10 @@ import (
 // voter with a higher priority takes over as soon as it has kept up with the leader for an election timeout.
 const CalmPeriod = time.Minute
 
+// ChoicePeriod is how long the operator's choice of a leader overrides the ranks. The choice must end, because jobs
+// for maintenance move leadership away from a member and do not move it back.
+const ChoicePeriod = 10 * time.Minute
+
 // A planner is updated every minInterval while a transfer is in prospect. Otherwise it is updated after
 // minInterval to maxInterval, so that it can share the timer of other periodic work.
 const (
@@ -45,7 +49,7 @@ type View struct {
 	LastIndex uint64
 	// Epoch identifies the configuration.
 	Epoch uint64
-	// Chosen is set if the operator has chosen this leader.
+	// Chosen is set if the operator has chosen this leader within ChoicePeriod.
 	Chosen bool
 	// Busy is set during another transfer, and in a joint configuration.
 	Busy bool

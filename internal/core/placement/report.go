@@ -15,7 +15,7 @@ const (
 	NoReason Reason = iota
 	// Best means that no fit voter is clearly better.
 	Best
-	// Chosen means that the operator has transferred leadership to this leader.
+	// Chosen means that the operator has transferred leadership to this leader within ChoicePeriod.
 	Chosen
 	// Moving means that the leader is about to hand over to Report.Successor.
 	Moving

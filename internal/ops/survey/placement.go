@@ -29,7 +29,7 @@ func (a *Assessment) ExplainPlacement(p *status.Placement) string {
 	leader := a.Name(p.Leader)
 	switch p.Reason {
 	case status.LeaderWasChosen:
-		return leader + " leads because the operator has chosen it, until it restarts or another is chosen"
+		return leader + " leads because the operator has chosen it, which lasts ten minutes"
 	case status.LeaderIsBest:
 		return leader + " leads because " + a.whyBest(p)
 	case status.LeaderIsMoving:

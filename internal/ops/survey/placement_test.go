@@ -22,7 +22,7 @@ func TestPlacementIsExplained(t *testing.T) {
 
 	for want, p := range map[string]status.Placement{
 		"": {},
-		"m1 leads because the operator has chosen it, until it restarts or another is chosen": {
+		"m1 leads because the operator has chosen it, which lasts ten minutes": {
 			Reason: status.LeaderWasChosen,
 		},
 		"m1 leads because it has the highest priority (0)": {
