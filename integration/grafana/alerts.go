@@ -1,6 +1,10 @@
 package main
 
-import "slices"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
 
 var alerts = slices.Concat(healthAlerts, otherAlerts)
 
@@ -19,20 +23,22 @@ var otherAlerts = []alert{
 	},
 	{
 		name: "raftdvAuditMismatch", severity: "critical", lasts: "1m",
-		expr:        `sum by (IDENTITY, member) (increase(raftdv_audit_suspicions_total{verdict="mismatch"}[1h])) > 0`,
+		expr:        recentEvents("member", `raftdv_audit_suspicions_total{verdict="mismatch"}`, ""),
 		summary:     "Members may have inconsistent data.",
 		description: "the entries or frames that member {{ $labels.member }} signed differ from those that another member received.",
 	},
 	{
 		name: "raftdvMembersConflict", severity: "critical", lasts: "1m",
-		expr:        `sum by (IDENTITY, verdict) (increase(raftdv_audit_conflicts_total[1h])) > 0`,
+		// A member counts its stored evidence again at each start.
+		expr: recentEvents("verdict", `raftdv_audit_conflicts_total`,
+			`raftdv_audit_conflicts_total{verdict!~"exposed-certificate|two-certificates"}`),
 		summary:     "A member is faulty, and members may have inconsistent data.",
 		description: "a member has reported the conflict {{ $labels.verdict }}.",
 	},
 	{
 		name: "raftdvMemberMisbehaves", severity: "warning", lasts: "1m",
-		expr: `sum by (IDENTITY, member, verdict)
-  (increase(raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}[1h])) > 0`,
+		expr: recentEvents("member, verdict",
+			`raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}`, ""),
 		summary:     "Messages of a member were refused, because they break the protocol.",
 		description: "member {{ $labels.member }} is suspected, with the verdict {{ $labels.verdict }}.",
 	},
@@ -65,7 +71,7 @@ var otherAlerts = []alert{
 	},
 	{
 		name: "raftdvDiskRolledBack", severity: "warning", lasts: "1m",
-		expr:        `max by (IDENTITY, member) (increase(raftdv_disk_rollbacks_total[1h])) > 0`,
+		expr:        recentEvents("member", `raftdv_disk_rollbacks_total`, ""),
 		summary:     "A member's disk was rolled back.",
 		description: "member {{ $labels.member }} restarted with less state on disk than it had acknowledged.",
 	},
@@ -124,7 +130,8 @@ var otherAlerts = []alert{
 	{
 		name: "raftdvOrderBypassed", severity: "warning", lasts: "1m",
 		// The counter shows episodes between two scrapes. The gauge shows one that began before the first
-		// scrape or more than an hour ago.
+		// scrape or more than an hour ago. One that has ended before the first scrape is ignored, because
+		// it is normal when a cluster starts.
 		expr:        `increase(raftdv_order_bypass_episodes_total[1h]) > 0 or raftdv_order_bypassing == 1`,
 		summary:     "Messages have bypassed the global order.",
 		description: "member {{ $labels.local }} ({{ $labels.instance }}) has sent messages outside the order.",
@@ -141,4 +148,30 @@ var otherAlerts = []alert{
 		summary:     "Fast elections are configured but not in effect.",
 		description: "fast elections are configured but not in effect on {{ $value }} of its members.",
 	},
+}
+
+// recentEvents returns a query for the events of a counter that Prometheus has learned of within an hour, merged
+// by the given labels. If only some of the counter's series begin at zero in each process, fromZero selects those.
+//
+// Such events often happen at a member's start, before a scrape has seen the zero. The query therefore has
+// three terms:
+//
+//  1. The counter has risen between two scrapes.
+//  2. It differs from its last sample before that hour, or has none, as after a change of address or an outage
+//     of Prometheus. That sample may be a day old, so that a gap in the scrapes repeats no alert.
+//  3. Its process is younger than an hour, and may have counted as many events as the previous one.
+func recentEvents(labels, counter, fromZero string) string {
+	const format = `max by (IDENTITY, %[1]s) (
+  increase(%[2]s[1h]) > 0
+  or (
+    max_over_time(%[2]s[1h]) > 0
+    unless max_over_time(%[2]s[1h])
+      == last_over_time(%[2]s[1d] offset 1h)
+  )
+  or (
+    %[3]s > 0
+    and on (IDENTITY, instance) time() - process_start_time_seconds < 3600
+  )
+)`
+	return fmt.Sprintf(format, labels, counter, cmp.Or(fromZero, counter))
 }

@@ -158,12 +158,12 @@ func TestEveryCauseHasAlertThatLinksToItsEntry(t *testing.T) {
 	}
 }
 
-// promtool runs alerts_test.yaml against the given alerts.
-func promtool(t *testing.T, all []alert) error {
+// promtool runs a file of tests against the given alerts.
+func promtool(t *testing.T, tests string, all []alert) error {
 	dir := t.TempDir()
 	for name, text := range map[string][]byte{
 		"alerts.yaml":      must(shipped.rules(all))(t),
-		"alerts_test.yaml": must(os.ReadFile("dashboards/alerts_test.yaml"))(t),
+		"alerts_test.yaml": must(os.ReadFile(tests))(t),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), text, 0o644); err != nil {
 			t.Fatal(err)
@@ -180,7 +180,8 @@ func promtool(t *testing.T, all []alert) error {
 // that never fires or fires without delay.
 func TestRulesPassPromtoolTests(t *testing.T) {
 	testenv.Require(t, testenv.Programs("promtool")...)
-	if err := promtool(t, alerts); err != nil {
+	const tests = "dashboards/alerts_test.yaml"
+	if err := promtool(t, tests, alerts); err != nil {
 		t.Fatal(err)
 	}
 	for fault, plant := range map[string]func(*alert){
@@ -191,11 +192,18 @@ func TestRulesPassPromtoolTests(t *testing.T) {
 		for i := range broken {
 			plant(&broken[i])
 		}
-		said := fmt.Sprint(promtool(t, broken))
+		said := fmt.Sprint(promtool(t, tests, broken))
 		for _, a := range alerts {
 			if !strings.Contains(said, `alertname="`+a.name+`"`) {
 				t.Errorf("alerts_test.yaml does not detect that the alert %s %s", a.name, fault)
 			}
 		}
+	}
+}
+
+func TestAlertsFireOnceForEventsThatNoScrapeSawHappen(t *testing.T) {
+	testenv.Require(t, testenv.Programs("promtool")...)
+	if err := promtool(t, "testdata/events_test.yaml", alerts); err != nil {
+		t.Error(err)
 	}
 }

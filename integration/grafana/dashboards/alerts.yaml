@@ -101,7 +101,19 @@ groups:
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberexposed
           summary: There is evidence that a member has equivocated.
       - alert: raftdvAuditMismatch
-        expr: sum by (job, member) (increase(raftdv_audit_suspicions_total{verdict="mismatch"}[1h])) > 0
+        expr: |-
+          max by (job, member) (
+            increase(raftdv_audit_suspicions_total{verdict="mismatch"}[1h]) > 0
+            or (
+              max_over_time(raftdv_audit_suspicions_total{verdict="mismatch"}[1h]) > 0
+              unless max_over_time(raftdv_audit_suspicions_total{verdict="mismatch"}[1h])
+                == last_over_time(raftdv_audit_suspicions_total{verdict="mismatch"}[1d] offset 1h)
+            )
+            or (
+              raftdv_audit_suspicions_total{verdict="mismatch"} > 0
+              and on (job, instance) time() - process_start_time_seconds < 3600
+            )
+          )
         for: 1m
         labels:
           severity: critical
@@ -110,7 +122,19 @@ groups:
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvauditmismatch
           summary: Members may have inconsistent data.
       - alert: raftdvMembersConflict
-        expr: sum by (job, verdict) (increase(raftdv_audit_conflicts_total[1h])) > 0
+        expr: |-
+          max by (job, verdict) (
+            increase(raftdv_audit_conflicts_total[1h]) > 0
+            or (
+              max_over_time(raftdv_audit_conflicts_total[1h]) > 0
+              unless max_over_time(raftdv_audit_conflicts_total[1h])
+                == last_over_time(raftdv_audit_conflicts_total[1d] offset 1h)
+            )
+            or (
+              raftdv_audit_conflicts_total{verdict!~"exposed-certificate|two-certificates"} > 0
+              and on (job, instance) time() - process_start_time_seconds < 3600
+            )
+          )
         for: 1m
         labels:
           severity: critical
@@ -120,8 +144,18 @@ groups:
           summary: A member is faulty, and members may have inconsistent data.
       - alert: raftdvMemberMisbehaves
         expr: |-
-          sum by (job, member, verdict)
-            (increase(raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}[1h])) > 0
+          max by (job, member, verdict) (
+            increase(raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}[1h]) > 0
+            or (
+              max_over_time(raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}[1h]) > 0
+              unless max_over_time(raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}[1h])
+                == last_over_time(raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}[1d] offset 1h)
+            )
+            or (
+              raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"} > 0
+              and on (job, instance) time() - process_start_time_seconds < 3600
+            )
+          )
         for: 1m
         labels:
           severity: warning
@@ -166,7 +200,19 @@ groups:
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvorderdigestsdiffer
           summary: Members have delivered different messages.
       - alert: raftdvDiskRolledBack
-        expr: max by (job, member) (increase(raftdv_disk_rollbacks_total[1h])) > 0
+        expr: |-
+          max by (job, member) (
+            increase(raftdv_disk_rollbacks_total[1h]) > 0
+            or (
+              max_over_time(raftdv_disk_rollbacks_total[1h]) > 0
+              unless max_over_time(raftdv_disk_rollbacks_total[1h])
+                == last_over_time(raftdv_disk_rollbacks_total[1d] offset 1h)
+            )
+            or (
+              raftdv_disk_rollbacks_total > 0
+              and on (job, instance) time() - process_start_time_seconds < 3600
+            )
+          )
         for: 1m
         labels:
           severity: warning

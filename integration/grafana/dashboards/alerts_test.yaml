@@ -85,12 +85,12 @@ tests:
       - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDatabasesDiffer", job="etcd", local="a"}'}]}
       - {eval_time: 7m, expr: *firing}
 
-  - name: a rollback fires the alert, and a counter reset does not
+  - name: a rollback fires the alert for an hour
     interval: 1m
     input_series:
       - {series: 'raftdv_disk_rollbacks_total{job="etcd", instance="a", local="a", member="c"}', values: 0x4 1x70}
       - {series: 'raftdv_disk_rollbacks_total{job="etcd", instance="b", local="b", member="c"}', values: 0x4 1x4 0x65}
-      - {series: 'raftdv_disk_rollbacks_total{job="healthy", instance="a", local="a", member="c"}', values: 1x3 0x70}
+      - {series: 'raftdv_disk_rollbacks_total{job="healthy", instance="a", local="a", member="c"}', values: 0x75}
     promql_expr_test:
       - {eval_time: 5m, expr: *firing}
       - {eval_time: 6m, expr: *firing, exp_samples: &back [{value: 1, labels: '{alertname="raftdvDiskRolledBack", job="etcd", member="c"}'}]}
