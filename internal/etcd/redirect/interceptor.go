@@ -27,6 +27,8 @@ type Interceptor struct {
 	Drain *Drain
 	// Fitness is nil if the data check is off.
 	Fitness Fitness
+	// Pacer must be set if Fitness is.
+	Pacer *Pacer
 	// Store returns the member's key-value store.
 	Store func() mvcc.WatchableKV
 }
@@ -65,8 +67,19 @@ func (i Interceptor) Unary(
 func (i Interceptor) Stream(
 	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
 ) error {
-	if i.Fitness != nil && info.FullMethod == v3electionpb.Election_Observe_FullMethodName {
-		handler = endStreamWhenUnfit(i.Fitness, handler)
+	if i.Fitness != nil {
+		switch info.FullMethod {
+		case v3electionpb.Election_Observe_FullMethodName:
+			handler = endStreamWhenUnfit(i.Fitness, handler)
+		case pb.KV_RangeStream_FullMethodName:
+			return serveRangeStream(i.Fitness, srv, ss, handler)
+		case pb.Watch_Watch_FullMethodName:
+			// This precedes the drain, whose refusals cause logins too.
+			if i.Fitness.Unfit() && logsIn(ss.Context()) {
+				refuse := func(_ any, ss grpc.ServerStream) error { return i.Pacer.refuse(i.Fitness, ss) }
+				return i.Shutdown.serveStream(srv, ss, info, refuse)
+			}
+		}
 	}
 
 	switch streamKinds[info.FullMethod] {
