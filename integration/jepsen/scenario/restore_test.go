@@ -25,6 +25,7 @@ const (
 	logDiverged   = "this member's database does not belong to the cluster's log"
 	logVerified   = "verified that the database belongs to the cluster's log"
 	logDiffers    = "this member's database differs from a peer's"
+	logRestored   = "this is the first start after a restore"
 	logServing    = "ready to serve client requests"
 )
 
@@ -175,9 +176,12 @@ func TestRestoredFormerLeaderExitsAtEveryStart(t *testing.T) {
 	s.must(s.c.MoveLeader(s.ctx, s.a), write(s.ctx, s.leader, 1))
 	s.restore(s.leader, db)
 	s.must(s.c.MoveLeader(s.ctx, s.b))
-	for range 2 {
+	for _, isFirst := range []bool{true, false} {
 		s.start(s.leader)
 		s.requireExitBeforeServing(s.leader, logDiverged)
+		if got := s.logged(s.leader, logRestored); got != isFirst {
+			t.Errorf("the start counts as the first after the restore: %v, want %v", got, isFirst)
+		}
 	}
 	s.requireAgreement(s.a, s.b)
 }

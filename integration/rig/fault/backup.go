@@ -110,5 +110,23 @@ func (b *Backup) Restore(m *cluster.Member) error {
 	return nil
 }
 
+// RestoreInPlace is like Restore, but keeps the files member/dv-*, as an operator does who replaces only member/snap
+// and member/wal.
+func (b *Backup) RestoreInPlace(m *cluster.Member) error {
+	m.Kill()
+	dir := filepath.Join(m.DataDir(), "member")
+	old := filepath.Join(m.Dir, "old-member")
+	if err := os.Rename(dir, old); err != nil {
+		return err
+	}
+
+	errs := []error{b.Restore(m)}
+	kept, _ := fs.Glob(os.DirFS(old), "dv-*") // The pattern is valid.
+	for _, name := range kept {
+		errs = append(errs, os.Rename(filepath.Join(old, name), filepath.Join(dir, name)))
+	}
+	return errors.Join(append(errs, os.RemoveAll(old))...)
+}
+
 // Remove deletes the backup.
 func (b *Backup) Remove() error { return os.RemoveAll(b.Path) }

@@ -104,6 +104,29 @@ func TestForcedMemberServesButRemembersItsDamage(t *testing.T) {
 	}
 }
 
+func TestRestoredMemberForgetsOnlyThatItWasOutvoted(t *testing.T) {
+	for _, damaged := range [][]datacheck.Record{nil, damagedAtFour} {
+		for _, isConfirmed := range []bool{false, true} {
+			p := firstProcess(t)
+			p.store.damage = damaged
+			p.judged(datacheck.Verdict{Standing: datacheck.Standing{OutvotedAt: 9, DamageConfirmed: isConfirmed}})
+			p.restart()
+			if err := ForgetOutvoted(p.cfg.FindingsFile); err != nil {
+				t.Fatal(err)
+			}
+
+			p = startProcess(t, p.cfg)
+			want := datacheck.Standing{DamageConfirmed: isConfirmed}
+			if p.standing != want || !slices.Equal(p.store.damage, damaged) {
+				t.Errorf("got %+v and %+v, want %+v and %+v", p.standing, p.store.damage, want, damaged)
+			}
+			if damaged != nil && !p.WithholdsBackups() {
+				t.Error("the damaged member hands out backups")
+			}
+		}
+	}
+}
+
 func TestOnlyPeersGetSharedDamage(t *testing.T) {
 	p := firstProcess(t)
 	p.store.damage = damagedAtFour

@@ -129,6 +129,19 @@ func decodeMemory(content []byte) (m memory, err error) {
 	return m, nil
 }
 
+// ForgetOutvoted removes from a Config.FindingsFile that the member was outvoted, and keeps all else. That finding
+// ends only when the log has passed its index, so it must not outlive the log. No Monitor may be using the file.
+func ForgetOutvoted(path string) error {
+	f := memoryFile{path: path}
+	m := f.load(zap.NewNop()) // The monitor reports an unusable file.
+	if m.OutvotedAt == 0 {
+		return nil
+	}
+
+	m.OutvotedAt = 0
+	return f.save(func() memory { return m })
+}
+
 // save brings the file up to date. It calls current once earlier calls have finished, so the newest result wins.
 func (f *memoryFile) save(current func() memory) error {
 	f.mu.Lock()

@@ -101,7 +101,8 @@ var raftHooks = []hook{
 	{
 		name: "prepare-wal",
 		purpose: "A member that starts applies all member changes in its log but the last before it campaigns. It " +
-			"does not start if --force-new-cluster was left set while a majority of the voters was added.",
+			"does not start if --force-new-cluster was left set while a majority of the voters was added. " +
+			"After a restore, it discards the saved positions in the old log.",
 		flag: modeOff,
 		pkg:  "etcdserver",
 		in:   "bootstrapWALFromSnapshot",

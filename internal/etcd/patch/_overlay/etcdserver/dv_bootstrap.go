@@ -7,9 +7,11 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// dvPrepare corrects the commit index that was read from the WAL, and checks that the member may start. If not, it
-// closes the WAL.
+// dvPrepare finishes a restore, corrects the commit index that was read from the WAL, and checks that the member may
+// start. If not, it closes the WAL.
 func (wal *bootstrappedWAL) dvPrepare(cfg config.ServerConfig, ci cindex.ConsistentIndexer) error {
+	etcdhook.FinishRestore(cfg, wal.st, wal.w)
+
 	if commit := etcdhook.StartCommit(wal.ents, wal.st.GetCommit()); commit > wal.st.GetCommit() {
 		wal.st.Commit = &commit
 	}
