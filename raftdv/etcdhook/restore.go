@@ -51,7 +51,7 @@ func FinishRestore(cfg config.ServerConfig, state *raftpb.HardState, wal WAL) {
 // revision index does not, and checks by itself whether it describes the database's history.
 func discardPositions(dir string) error {
 	var errs []error
-	for _, name := range []string{peersFile, viewFile} {
+	for _, name := range []string{peersFile, viewFile, windowFile} {
 		if err := durable.Remove(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}

@@ -23,6 +23,7 @@ var (
 	oldFiles = map[string]string{
 		peersFile:                   "positions",
 		viewFile:                    "view",
+		windowFile:                  "window",
 		findingsFile:                `{"version":1,"outvoted_at":90,` + damagedRecords + "}\n",
 		revisionsFile:               "index",
 		unverifiedFile:              "diverged",
@@ -34,6 +35,7 @@ var (
 		kept := maps.Clone(oldFiles)
 		delete(kept, peersFile)
 		delete(kept, viewFile)
+		delete(kept, windowFile)
 		kept[findingsFile] = `{"version":1,` + damagedRecords + "}\n"
 		return kept
 	}()
