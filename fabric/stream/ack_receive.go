@@ -65,6 +65,9 @@ func (c *sendConn) processAcks(b []byte) (rest []byte, err error) {
 			acked = true
 		case fabric.KindKeepalive:
 			err = c.onEcho(f.Body)
+			if err == nil && c.onTrial.Load() {
+				c.q.endTrial(c)
+			}
 		default:
 			err = fmt.Errorf("%w: the receiver sent a frame of kind %d, but may send only acks and keep-alive echoes",
 				errUnexpectedFrame, f.Kind)
@@ -234,12 +237,14 @@ func (c *sendConn) tick(now, since int64) {
 
 	if now-since > int64(c.p.cfg.TicketTimeout) {
 		// A frame that has been written cannot be taken back, so its timeout costs the connection.
-		// Frames that are still queued can expire one by one.
+		// Frames that are still queued can expire one by one, but with Config.Bulk they share its fate.
 		if err := c.overdue(now); err != nil {
 			c.fail(err)
 			return
 		}
-		c.expire(now)
+		if !c.p.cfg.Bulk {
+			c.expire(now)
+		}
 	}
 
 	// Load inResolve first, because resolve updates lastRead before it clears inResolve.
@@ -260,11 +265,19 @@ func (c *sendConn) ticketTimeout() time.Duration {
 // the connection must be closed. The timeouts are measured from the last progress, because a single
 // write or frame can take long on a slow link.
 func (c *sendConn) overdue(now int64) error {
-	busy := c.writeStart.Load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	timeout := c.ticketTimeout()
+	err := c.overdueAfter(now, c.ticketTimeout())
+	if err != nil && c.p.cfg.Bulk && c.pathWorks(now) {
+		return c.overdueAfter(now, c.p.cfg.IdleTimeout)
+	}
+	return err
+}
+
+// overdueAfter is overdue for the given timeout. c.mu must be held.
+func (c *sendConn) overdueAfter(now int64, timeout time.Duration) error {
+	busy := c.writeStart.Load()
 	before := fabric.ExpiryCutoff(now, c.progressAt, timeout)
 	for i := range c.lanes {
 		if c.lanes[i].overdue(before) {

@@ -57,8 +57,9 @@ type Config struct {
 	// would take the room that the port leaves.
 	ShortQueue bool
 	// Bulk declares that the connections carry nothing urgent. Their windows then do not shrink to keep queues
-	// short, and may be as large as Queue.Bytes. TicketTimeout is extended by four round trips, so that it can
-	// be short.
+	// short, and may be as large as Queue.Bytes. TicketTimeout can be short: it is extended by four round
+	// trips, and IdleTimeout replaces it while acks arrive or, on Linux, TCP has no need to retransmit. After a
+	// timeout, the link stays down until a new connection has carried 16 KiB.
 	Bulk bool
 	// Ticks, if not nil, replaces the port's timer for keep-alives and timeouts, so that a program needs
 	// only one. It must deliver at least one tick per KeepAlive, and four per timeout. With Bulk, two per

@@ -6,6 +6,8 @@ type tcpCounters struct {
 	// lost counts the retransmissions that are neither still in flight nor proven spurious. It
 	// decreases when such a proof arrives.
 	lost uint32
+	// unanswered means that the kernel has timed out waiting for the peer's kernel, and is trying again.
+	unanswered bool
 }
 
 // packetCounts holds the totals of all connections with a peer. They never decrease.
@@ -21,12 +23,17 @@ type lossMeter struct {
 	last tcpCounters
 }
 
+// counters returns the kernel's current counters, and whether they are accessible. It needs no lock.
+func (m *lossMeter) counters() (tcpCounters, bool) {
+	if m.read == nil {
+		return tcpCounters{}, false
+	}
+	return m.read()
+}
+
 // sample adds to total what has happened since the last call.
 func (m *lossMeter) sample(total *packetCounts) {
-	if m.read == nil {
-		return
-	}
-	now, ok := m.read()
+	now, ok := m.counters()
 	if !ok {
 		return
 	}

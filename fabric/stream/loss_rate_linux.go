@@ -26,6 +26,10 @@ func newLossMeter(conn, socket net.Conn) lossMeter {
 			}
 			c.sent = info.Data_segs_out
 			c.lost = info.Total_retrans - info.Retrans - info.Dsack_dups
+
+			// Window probes take the place of retransmissions if nothing is in flight. A kernel limits the rate of
+			// its answers to those, so the first ones may go unanswered on a working path.
+			c.unanswered = info.Retransmits > 0 || info.Probes > 2
 			ok = true
 		})
 		return c, ok

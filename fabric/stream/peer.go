@@ -32,6 +32,7 @@ type peer struct {
 
 	mu          sync.Mutex // guards the fields below
 	removed     bool
+	stalled     bool   // new sending connections are on trial; see stall.go
 	incarnation uint64 // newest incarnation seen
 	recv        *recvConn
 	epoch       uint64               // generation of the outgoing frame numbering; see preface.epoch
@@ -136,6 +137,7 @@ func (q *peer) detachSend(c *sendConn) {
 	defer q.mu.Unlock()
 
 	if q.send.Load() == c {
+		q.noteFailure(c.failed)
 		q.removeSend(c, c.failed)
 	}
 }
@@ -156,13 +158,16 @@ func (q *peer) attachSend(s Session, conn net.Conn, buffered []byte) (done <-cha
 
 	c := newSendConn(q, s, conn, q.next)
 	c.lossRate = newLossMeter(conn, s.Socket)
+	c.onTrial.Store(q.stalled)
 	q.send.Store(c)
 	q.p.wg.Go(c.writeLoop)
 	q.p.wg.Go(func() { c.readAcks(buffered) })
 
 	// A new connection has c.writing set. Pass that right to the writer, which sends the preface.
 	c.wake <- struct{}{}
-	q.notify(fabric.LinkState{Up: true, Incarnation: q.incarnation})
+	if !q.stalled {
+		q.notify(fabric.LinkState{Up: true, Incarnation: q.incarnation})
+	}
 	chans.Signal(q.p.attached)
 	return c.done, nil
 }

@@ -68,6 +68,10 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 		},
 	}
 
+	if cfg.Bulk {
+		p.caps.TicketTimeout = cfg.IdleTimeout // The shorter one only takes the link down; see stall.go.
+	}
+
 	p.peers.Store(&map[fabric.MemberID]*peer{})
 	p.rows.init(p)
 	p.wg.Go(p.watch)

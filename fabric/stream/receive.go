@@ -386,7 +386,12 @@ func (c *recvConn) tick(now, since int64) {
 		c.fail(ErrIdleTimeout)
 	}
 
-	if began := c.acks.writeStart.Load(); began != 0 && now-max(since, began) > int64(c.p.cfg.TicketTimeout) {
+	// The short timeout of Config.Bulk is for the path, and a write can take longer for lack of CPU.
+	timeout := c.p.cfg.TicketTimeout
+	if c.p.cfg.Bulk {
+		timeout = c.p.cfg.IdleTimeout
+	}
+	if began := c.acks.writeStart.Load(); began != 0 && now-max(since, began) > int64(timeout) {
 		c.fail(fmt.Errorf("%w: writing an ack is blocked", fabric.ErrTimeout))
 	}
 }

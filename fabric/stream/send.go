@@ -44,12 +44,13 @@ type sendConn struct {
 	done      chan struct{}
 	ackDone   chan struct{}
 
-	lossRate lossMeter // guarded by q.mu
+	lossRate lossMeter // its samples are guarded by q.mu
 
 	lastRead   atomic.Int64 // when the ack reader last received data
 	clockLead  atomic.Int64 // see Port.ClockLead
 	writeStart atomic.Int64 // when the write in progress began, or 0
 	inResolve  atomic.Bool  // the ack reader is calling Handler.Resolve
+	onTrial    atomic.Bool  // the link is still down; see stall.go
 
 	mu        sync.Mutex // guards the fields below
 	failed    error      // why the connection was closed, or nil
@@ -119,7 +120,7 @@ func (c *sendConn) enqueue(o *fabric.Outgoing, prefix []byte, now int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.failed != nil {
+	if c.failed != nil || c.onTrial.Load() {
 		return fabric.ErrLinkDown
 	}
 	l := &c.lanes[o.Lane]
@@ -350,6 +351,9 @@ func (c *sendConn) takeProtocolFrames() (out *chunk) {
 	if !c.opened {
 		c.opened = true
 		c.appendProtocolFrame(need(), fabric.KindCredit, c.preface().append(nil))
+		if c.onTrial.Load() {
+			c.appendPadding(out)
+		}
 	}
 
 	if c.probe || c.wantsProbe() {

@@ -29,7 +29,7 @@ func (q *peer) linkStats() fabric.LinkStats {
 		r.Lane[l].Sent = q.sent[l]
 	}
 	if c := q.send.Load(); c != nil {
-		r.Up = true
+		r.Up = !c.onTrial.Load()
 		c.addTo(&r)
 		c.lossRate.sample(&q.packets)
 	}
