@@ -5,20 +5,25 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 )
 
 // A blackHole is a connection over a path that drops large packets. Nothing arrives after the first large write.
 type blackHole struct {
-	net.Conn
+	opaqueConn
 	stalled atomic.Bool
 }
+
+// opaqueConn hides a socket from the port, because its kernel knows nothing of the drops that a test simulates.
+type opaqueConn = net.Conn
 
 func (c *blackHole) Write(b []byte) (int, error) {
 	if len(b) > 8<<10 {
@@ -27,7 +32,7 @@ func (c *blackHole) Write(b []byte) (int, error) {
 	if c.stalled.Load() {
 		return len(b), nil
 	}
-	return c.Conn.Write(b)
+	return c.opaqueConn.Write(b)
 }
 
 // linkOn returns the statistics of a fabric's link to the only peer.
@@ -48,7 +53,7 @@ func TestLargeMessagesTakeTheBulkConnectionUnlessItStalls(t *testing.T) {
 			t.Parallel()
 
 			// A member sends on the connections that it has accepted.
-			stalls := nodeOptions{accepted: func(c net.Conn) net.Conn { return &blackHole{Conn: c} }}
+			stalls := nodeOptions{accepted: func(c net.Conn) net.Conn { return &blackHole{opaqueConn: c} }}
 			nodes := startNodes(t, stalls, nodeOptions{})
 			onRoute(t, mesh.FabricUDP, nodes...)
 			a, b := nodes[0], nodes[1]
@@ -79,6 +84,44 @@ func TestLargeMessagesTakeTheBulkConnectionUnlessItStalls(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A stallOnce is like a blackHole, but only for the first of the connections that share happened.
+type stallOnce struct {
+	blackHole
+	happened *atomic.Bool
+}
+
+func (c *stallOnce) Write(b []byte) (int, error) {
+	if c.stalled.Load() || (len(b) > 8<<10 && !c.happened.Swap(true)) {
+		return c.blackHole.Write(b)
+	}
+	return c.opaqueConn.Write(b)
+}
+
+func TestLargeMessagesReturnToTheBulkConnectionAfterAStall(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		var happened atomic.Bool
+		stalls := nodeOptions{accepted: func(c net.Conn) net.Conn {
+			return &stallOnce{blackHole: blackHole{opaqueConn: c}, happened: &happened}
+		}}
+		nodes := startNodes(t, stalls, nodeOptions{})
+		onRoute(t, mesh.FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		time.Sleep(time.Second)
+
+		const messages = 10
+		for i := range uint64(messages) {
+			m := appendMsg(a.id, b.id, i+1, strings.Repeat("x", 1<<20))
+			a.tr.Send([]*raftpb.Message{m})
+			arrives(t, a, b, m)
+			time.Sleep(200 * time.Millisecond)
+		}
+		if got := linkOn(a.dv.links.Bulk()).Lane[fabric.LaneAppend]; got.Lost != 1 || got.Acked != messages-1 {
+			t.Errorf("the bulk connections have lost %d messages and carried %d, want 1 and %d",
+				got.Lost, got.Acked, messages-1)
+		}
+	})
 }
 
 func TestMemberWithoutTheStreamFabricHasNoBulkConnection(t *testing.T) {

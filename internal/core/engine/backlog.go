@@ -47,6 +47,7 @@ type backlog struct {
 	unticketed int // no less than the bytes after the last ticket
 	port       int
 	full       bool // the port has refused an append, and none has arrived since
+	draining   bool // the appends move to the bulk port as soon as port holds no more than backlogBytes
 
 	batchBytes int // used only within flow.beginBatch
 }
@@ -64,7 +65,12 @@ func (b *backlog) awaitsPort() bool { return b.sentBytes >= largeAppend }
 func (b *backlog) busy() bool { return len(b.waiting) > 0 || b.awaitsPort() }
 
 // isReady reports whether an append waits that the port would probably take.
-func (b *backlog) isReady() bool { return len(b.waiting) > 0 && !b.full && b.sentBytes < maxSentBytes }
+func (b *backlog) isReady() bool {
+	if b.draining && b.sentBytes > backlogBytes {
+		return false
+	}
+	return len(b.waiting) > 0 && !b.full && b.sentBytes < maxSentBytes
+}
 
 // isDrained reports whether the reasons for queueing have passed. The port's ack is not enough for that, because
 // it precedes the delivery, which a small append on another port could overtake.

@@ -164,13 +164,75 @@ func TestBacklogLeavesAFailedBulkPort(t *testing.T) {
 				t.Error("raft is told of the loss, and so stops sending")
 			}
 
-			// The route is not interrupted while it holds much.
+			// The route is not interrupted while it holds much, but it gets no more.
 			e.BulkLink(e.now(), 2, true)
-			e.pass(bulkBackoff)
-			e.wantHops(batch(sizedAppend(13, 1<<20)), hop{udp, 13})
-			e.answer(14, false)
-			e.wantHops(batch(sizedAppend(14, 1<<20)), hop{bulk, 14})
+			e.pass(minBulkBackoff)
+			e.wantHops(batch(sizedAppend(13, 1<<20)))
+			e.answer(12, false)
+			e.wantHops(nil)
+			e.answer(13, false)
+			e.wantHops(nil, hop{bulk, 13})
 		})
+	}
+}
+
+func TestBurstReturnsToTheBulkPortWhenItsLinkIsUp(t *testing.T) {
+	const appends, window = 50, maxSentBytes >> 20
+	for down := range 20 { // the number of appends that arrive on the route while the link is down
+		e := newBulkEngine(t, 1, 2)
+		for _, f := range e.burst(appends) {
+			e.LostOnBulk(e.now(), 2, f.Ticket)
+		}
+		e.BulkLink(e.now(), 2, false)
+
+		inFlight := e.resent()
+		onRoute := 0
+		for i := range appends {
+			if i == down {
+				e.BulkLink(e.now(), 2, true)
+			}
+			if len(inFlight) == 0 || inFlight[0].M.GetIndex() != uint64(10+i) {
+				t.Fatalf("down for %d appends: append %d is not the next in flight", down, i)
+			}
+			if inFlight[0].By == udp {
+				onRoute++
+			}
+
+			e.pass(minBulkBackoff)
+			e.Settled(e.now(), 2, inFlight[0].Ticket, false)
+			inFlight = append(inFlight[1:], e.resent()...)
+		}
+		if onRoute != down+window {
+			t.Errorf("down for %d appends: %d took the route, want %d", down, onRoute, down+window)
+		}
+	}
+}
+
+func TestBulkPortIsAvoidedForLongerOnlyIfItKeepsStalling(t *testing.T) {
+	e := newBulkEngine(t, 1, 2)
+	for i, c := range []struct{ worked, want time.Duration }{
+		{worked: 0, want: 100 * ms},
+		{worked: maxBulkBackoff, want: 100 * ms},
+		{worked: 500 * ms, want: time.Second},
+		{worked: 500 * ms, want: maxBulkBackoff},
+		{worked: maxBulkBackoff - ms, want: maxBulkBackoff},
+		{worked: maxBulkBackoff, want: 100 * ms},
+	} {
+		e.pass(c.worked)
+
+		// The frames of one connection are reported one by one.
+		lostAt := e.at
+		for range 3 {
+			e.LostOnBulk(e.now(), 2, 0)
+			e.pass(10 * ms)
+		}
+		for !e.prefersBulk(e.peers.get(2)) {
+			e.pass(10 * ms)
+			e.begin(e.now())
+		}
+		if got := e.at - lostAt; got != c.want {
+			t.Errorf("loss %d, after the port has worked for %v: avoided for %v, want %v", i, c.worked, got, c.want)
+		}
 	}
 }
 
@@ -253,7 +315,7 @@ func TestNoAppendOvertakesAnotherOne(t *testing.T) {
 			if rng.IntN(200) == 0 {
 				link.ports[bulk] = slowPort{total: link.ports[bulk].total}
 				link.LostOnBulk(link.now(), 3, 0)
-				link.at += bulkBackoff - 50*ms
+				link.at = max(link.at, link.peers.get(3).bulk.avoidUntil-50*ms)
 			}
 			g.lead(true)
 			g.millisecond()

@@ -2,8 +2,15 @@ package engine
 
 import "time"
 
-// bulkBackoff is how long a peer's large messages take its route after the bulk port has lost one of them.
-const bulkBackoff = 10 * time.Second
+// After the bulk port has lost a frame, a peer's large messages take its route until the link is up again, and at
+// least for a backoff. The port tests a new connection before it reports the link as up, so the first backoff only
+// has to outlast the reports about the old one. But a path may pass that test and then stall again, which delays
+// writes each time. The backoff therefore grows with each loss that comes within maxBulkBackoff of its end.
+const (
+	minBulkBackoff    = 100 * time.Millisecond
+	maxBulkBackoff    = 10 * time.Second
+	bulkBackoffFactor = 10
+)
 
 // distantRTT is the round-trip time from which datagrams with a large buffer are preferred to the bulk port. Linux
 // limits TCP's send buffer to 4 MiB by default, which then allows only half of their throughput.
@@ -16,8 +23,28 @@ const distantRTT = 150 * time.Millisecond
 // gives it up as soon as it stalls.
 type bulkLink struct {
 	up         bool
-	avoidUntil time.Duration
-	proposals  int // large ones in flight
+	backoff    time.Duration // the latest one, or 0
+	avoidUntil time.Duration // when it ends
+	proposals  int           // large ones in flight
+}
+
+// lost begins a backoff, unless one is running.
+func (l *bulkLink) lost(now time.Duration) {
+	if now < l.avoidUntil {
+		return
+	}
+
+	if now >= l.avoidUntil+maxBulkBackoff {
+		l.backoff = 0
+	}
+	l.backoff = min(max(bulkBackoffFactor*l.backoff, minBulkBackoff), maxBulkBackoff)
+	l.avoidUntil = now + l.backoff
+}
+
+// forgetLosses ends the backoff, and makes the next one the shortest.
+func (l *bulkLink) forgetLosses() {
+	l.backoff = 0
+	l.avoidUntil = 0
 }
 
 // canUseBulk reports whether messages to p may take the bulk port.

@@ -231,7 +231,11 @@ func (w *flow) choosePort(p *peer, b *backlog) {
 
 	// A port that works goes on sending what it holds, so on a slow link many copies would cost more than they gain.
 	works := b.port == p.route() || (w.isBulk(b.port) && w.canUseBulk(p))
-	if port == b.port || (works && b.sentBytes > backlogBytes) {
+	stays := port == b.port || (works && b.sentBytes > backlogBytes)
+
+	// A burst would keep the route that full until its end, so the route gets no more.
+	b.draining = stays && port != b.port && w.isBulk(port)
+	if stays {
 		return
 	}
 
@@ -308,7 +312,7 @@ func (w *flow) refused(p *peer, f *Frame, full bool) (known bool) {
 
 // bulkLost records that the bulk port has lost a frame for p. The appends are sent again on the route.
 func (w *flow) bulkLost(p *peer) {
-	p.bulk.avoidUntil = w.now + bulkBackoff
+	p.bulk.lost(w.now)
 
 	// This cannot be left to choosePort, because the bulk port may work again by then.
 	if b := &w.byPeer.of(p.id).backlog; w.isOnBulk(b) {
