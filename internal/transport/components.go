@@ -62,6 +62,7 @@ type components struct {
 	reads      quorumReads       // read.go: linearizable reads that ask a majority instead of the leader
 	confirmer  confirmer         // confirm.go: leader confirmation
 	monitor    monitor           // activity.go: does the periodic work
+	intake     intake            // intake.go: keeps large requests from crowding out raft's goroutines
 
 	clientBytes atomic.Int64 // client_load.go: received from clients, and not yet reported to the engine
 }
@@ -102,6 +103,8 @@ func (t *Transport) assemble() {
 		window:        make(chan engine.Window, 1),
 	}
 	t.prober = diskProber{env: e, driver: driver, disk: &t.disk, requested: newSignal()}
+
+	t.intake.turn = make(chan struct{}, 1)
 
 	t.stepper = stepper{env: e, peers: peers, driver: driver, changes: make(chan queuedChange, maxQueuedChanges)}
 	t.stepper.released.init()
