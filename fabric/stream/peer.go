@@ -150,10 +150,15 @@ func (q *peer) attachSend(s Session, conn net.Conn, buffered []byte) (done <-cha
 		return nil, err
 	}
 
-	// Replacing a connection does not take the link down.
+	// Replacing a connection does not take the link down, unless that connection has just stalled.
 	if old := q.send.Load(); old != nil {
 		old.shutdown(ErrReplaced)
-		q.saveSequences(old)
+		q.noteFailure(old.failed)
+		if q.stalled {
+			q.removeSend(old, old.failed)
+		} else {
+			q.saveSequences(old)
+		}
 	}
 
 	c := newSendConn(q, s, conn, q.next)

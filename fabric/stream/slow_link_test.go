@@ -164,3 +164,30 @@ func TestSendWindowsGrowOnFastLink(t *testing.T) {
 		t.Errorf("negative control: with frozen windows, %d bytes took only %v", size, took)
 	}
 }
+
+// The frames wait for longer than fabric.MaxTimeoutFactor times the short timeout.
+func TestBulkConnectionSurvivesSlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, ra, rb := twoPortsWith(t, bulkConfig)
+		near, far := slowPipe(2e6/8, time.Millisecond)
+		if _, err := a.AttachSend(remote, checksumSession, near, nil); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.AttachReceive(self, checksumSession, far, nil); err != nil {
+			t.Fatal(err)
+		}
+
+		time.Sleep(time.Second) // The first round trip is measured on an idle link.
+
+		const frames = 6
+		mustSend(t, a, framesOf(fabric.LaneAppend, frames, 1<<20)...)
+		time.Sleep(30 * time.Second)
+		if lost, arrived := ra.snapshot().lost(), len(rb.snapshot().frames); lost > 0 || arrived != frames {
+			t.Errorf("%d frames were lost and %d have arrived, want 0 and %d", lost, arrived, frames)
+		}
+
+		a.Close()
+		b.Close()
+		time.Sleep(time.Minute) // Let the pipe's timers finish.
+	})
+}

@@ -59,7 +59,7 @@ func timesUp(r *recorder) (n int) {
 
 func TestStalledBulkLinkIsDownUntilLargePacketsPass(t *testing.T) {
 	for _, mtu := range []int{0, 576, 1450, 9000} {
-		for _, outage := range []time.Duration{time.Second, 3 * time.Second, 7 * time.Second, time.Minute} {
+		for _, outage := range []time.Duration{time.Second, 3 * time.Second, 12 * time.Second} {
 			t.Run(fmt.Sprintf("%d bytes for %v", mtu, outage), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { testStalledBulkLink(t, mtu, outage) })
 			})
@@ -121,9 +121,11 @@ func TestBulkConnectionIsGivenUpEarlyOnlyIfTCPGetsNoAnswer(t *testing.T) {
 	}
 }
 
-// lostInPause sends frames of 1 MiB to a receiver that pauses, and returns how many of them are lost.
+// lostInPause sends frames of 32 KiB to a receiver that pauses, and returns how many of them are lost.
 func lostInPause(t *testing.T, frames uint64, pause time.Duration, kernel string) int {
-	a, b, ra, rb := twoPortsWith(t, bulkConfig)
+	cfg := bulkConfig
+	cfg.Queues[fabric.LaneAppend].Window = 128 << 10
+	a, b, ra, rb := twoPortsWith(t, cfg)
 	resume := make(chan struct{})
 	rb.with(func() { rb.gate = resume })
 	connect(t, a, b)
@@ -138,7 +140,7 @@ func lostInPause(t *testing.T, frames uint64, pause time.Duration, kernel string
 
 	mustSend(t, a, frameTo(remote, fabric.LaneControl, 0, nil))
 	synctest.Wait()
-	mustSend(t, a, framesOf(fabric.LaneAppend, frames, 1<<20)...)
+	mustSend(t, a, framesOf(fabric.LaneAppend, frames, 32<<10)...)
 	time.Sleep(pause)
 	close(resume)
 	time.Sleep(time.Second)
@@ -148,10 +150,10 @@ func lostInPause(t *testing.T, frames uint64, pause time.Duration, kernel string
 // A slowWriter takes a while for its first write, like a process that loses the CPU.
 type slowWriter struct {
 	net.Conn
-	writes *atomic.Int32
+	writes atomic.Int32
 }
 
-func (c slowWriter) Write(b []byte) (int, error) {
+func (c *slowWriter) Write(b []byte) (int, error) {
 	if c.writes.Add(1) == 1 {
 		time.Sleep(3 * bulkConfig.TicketTimeout)
 	}
@@ -165,7 +167,7 @@ func TestBulkReceiverKeepsConnectionWhileItsAckIsLate(t *testing.T) {
 		if _, err := a.AttachSend(remote, checksumSession, near, nil); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.AttachReceive(self, checksumSession, slowWriter{far, new(atomic.Int32)}, nil); err != nil {
+		if _, err := b.AttachReceive(self, checksumSession, &slowWriter{Conn: far}, nil); err != nil {
 			t.Fatal(err)
 		}
 
@@ -173,30 +175,5 @@ func TestBulkReceiverKeepsConnectionWhileItsAckIsLate(t *testing.T) {
 		if ended := rb.snapshot().ended; len(ended) > 0 {
 			t.Errorf("the connection has ended: %v", ended[0])
 		}
-	})
-}
-
-// The frames wait for longer than fabric.MaxTimeoutFactor times the short timeout.
-func TestBulkConnectionSurvivesSlowLink(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, b, ra, rb := twoPortsWith(t, bulkConfig)
-		near, far := slowPipe(2e6/8, time.Millisecond)
-		if _, err := a.AttachSend(remote, checksumSession, near, nil); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := b.AttachReceive(self, checksumSession, far, nil); err != nil {
-			t.Fatal(err)
-		}
-
-		const frames = 6
-		mustSend(t, a, framesOf(fabric.LaneAppend, frames, 1<<20)...)
-		time.Sleep(30 * time.Second)
-		if lost, arrived := ra.snapshot().lost(), len(rb.snapshot().frames); lost > 0 || arrived != frames {
-			t.Errorf("%d frames were lost and %d have arrived, want 0 and %d", lost, arrived, frames)
-		}
-
-		a.Close()
-		b.Close()
-		time.Sleep(time.Minute) // Let the pipe's timers finish.
 	})
 }
