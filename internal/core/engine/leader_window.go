@@ -42,7 +42,8 @@ type windowRequests struct {
 
 // grantedWindow is the state of a voter.
 //
-// Invariant: no leader relies on the Window any more when it changes. It is stored if neither writing nor changed is set.
+// Invariant: no leader relies on the Window any more when it changes. It is stored if neither writing nor changed is
+// set.
 type grantedWindow struct {
 	Window                      // zero once the last window has ended
 	until         time.Duration // when the last window ends
@@ -75,8 +76,8 @@ func (c *Confirmer) windowToRequest() time.Duration {
 	return c.cfg.RaftTimeout
 }
 
-// noteAnswer records that an assurance of p has arrived. Only this event decides whether windows are needed, so a leader
-// that loses all voters at once asks for none.
+// noteAnswer records that an assurance of p has arrived. Only this event decides whether windows are needed, so a
+// leader that loses all voters at once asks for none.
 func (c *Confirmer) noteAnswer(p *peer) {
 	*c.windows.answered.of(p.id) = c.now
 
