@@ -21,10 +21,10 @@ import (
 	"github.com/raftdv/dv/integration/rig/task"
 )
 
-// The leader and its last follower have a window of nearly three seconds. The short timeout lets others elect a
-// successor well within that, and adds little to the TTLs at that successor.
+// The leader and its last follower have a window of nearly three seconds. Fast elections, or the short timeout, let
+// the others elect a successor well within that. The short timeout also adds little to the TTLs at that successor.
 var (
-	longTimeout  = []string{"--election-timeout=3000", "--strict-reconfig-check=false"}
+	longTimeout  = []string{"--election-timeout=3000", "--dv-suspect-after=300ms", "--strict-reconfig-check=false"}
 	shortTimeout = []string{"--election-timeout=500", "--strict-reconfig-check=false"}
 )
 
