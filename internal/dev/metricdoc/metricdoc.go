@@ -97,8 +97,9 @@ type metric struct {
 
 var (
 	// descriptor matches the result of prometheus.Desc.String, which is the only access to a descriptor's fields.
-	descriptor = regexp.MustCompile(`^Desc{fqName: "(\w+)", help: (".*"), constLabels: {(.*)}, variableLabels: {(.*)}}$`)
-	labelName  = regexp.MustCompile(`(?:^|,)(\w+)`)
+	descriptor = regexp.MustCompile(
+		`^Desc{fqName: "(\w+)", help: (".*"), unit: "", constLabels: {(.*)}, variableLabels: {(.*)}}$`)
+	labelName = regexp.MustCompile(`(?:^|,)(\w+)`)
 )
 
 func describe(tb testing.TB, c prometheus.Collector) []metric {
