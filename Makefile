@@ -136,7 +136,7 @@ check: ## Run the linters and check compatibility, generated code and repository
 	@# The linter does not support -modfile, so a workspace links the patched server.
 	{ sed -n '/^go /p; s|=> ./.build/|=> ./|p' .build/go.mod; echo 'use ..'; } >.build/lint.work
 	lint=$$($(LINT_PATH)) && GOWORK=$(CURDIR)/.build/lint.work $$lint run --build-tags patched $(PATCHED)
-	go vet -tags byzantine ./raftdv/etcdhook ./internal/transport/auditor
+	go vet -tags byzantine ./raftdv/etcdhook/hooks ./internal/transport/auditor
 	for os in $(CROSS); do GOOS=$$os go vet $(PORTABLE); done
 	go generate ./...
 	git diff --exit-code -- '*.pb.go'

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -16,13 +15,14 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/process"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // restoreSettings undoes the test's calls of etcdhook.Configure when the test ends.
 func restoreSettings(t *testing.T) {
-	before := etcdhook.Current()
-	t.Cleanup(func() { _ = etcdhook.Configure(before) })
+	before, _ := process.Current()
+	t.Cleanup(func() { process.Configure(before) })
 }
 
 // startEmbedded starts a cluster in this process, whose members use Unix sockets.
@@ -80,10 +80,7 @@ func TestCommandDropsTransferRequestsAndPlacesTheLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := etcdhook.Current()
-	want.DropTransferRequests()
-	want.PlaceLeader()
-	if got := etcdhook.Current(); !reflect.DeepEqual(got, want) {
-		t.Errorf("the settings are %+v, want %+v", got, want)
+	if got, _ := process.Current(); !got.DropTransferRequests || !got.Engine.Placement {
+		t.Errorf("the settings are %+v, want placement, and transfer requests dropped", got)
 	}
 }

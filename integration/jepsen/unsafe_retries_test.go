@@ -22,7 +22,7 @@ func TestCheckersCatchDuplicateWritesFromUnsafeProposalRetries(t *testing.T) {
 	u := newUser(t)
 	unbound := cluster.EtcdDV
 	unbound.Name = "etcd-dv-unbound"
-	unbound.Overlay = plant.Overlay(t, plant.Edit{File: "../../raftdv/etcdhook/inject_none.go", New: unboundSource})
+	unbound.Overlay = plant.Overlay(t, plant.Edit{File: "../../raftdv/etcdhook/hooks/inject_none.go", New: unboundSource})
 	path, err := cluster.Build(t.Context(), unbound)
 	if err == nil {
 		err = exec.Command("cp", path, u.dir).Run()

@@ -1,6 +1,4 @@
-// Package etcdhook connects a patched etcd server to the raftdv transport.
-//
-// # Programs that embed etcd
+// Package etcdhook gives a program that embeds etcd the features of etcd-dv.
 //
 // etcd's server has no extension point for a transport, so the program must be built with a patched
 // copy of it:
@@ -16,12 +14,6 @@
 // also works for binaries that are unaware of this module, such as etcd's own tests. Every setting
 // is available as a flag ([Settings.AddFlags]), as an environment variable ([FromEnviron]) and as a
 // key in etcd's configuration file ([FromConfigFile]).
-//
-// # Hooks
-//
-// Programs must not call the rest of this package, except [Usage] and [Retryable]. It is exported for the
-// patched server, which is another module and cannot import internal packages. Each server has a [Member],
-// whose methods are the hooks and which holds their state. They reach etcd through the interface [Server].
 //
 // The settings apply to the whole process, because etcd's configuration has no room for them. Metrics
 // are in Prometheus's default registry, which is the only one that etcd serves.

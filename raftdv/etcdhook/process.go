@@ -1,24 +1,14 @@
 package etcdhook
 
 import (
+	"context"
 	"errors"
-	"sync"
-	"sync/atomic"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/version"
+	"github.com/raftdv/dv/internal/etcd/process"
+	"github.com/raftdv/dv/internal/etcd/retry"
 )
-
-// process is the only state that the servers of a process share. etcd's configuration has no room
-// for settings of ours, and some hooks run before a server exists.
-var process struct {
-	sync.Mutex
-	configured bool
-	settings   Settings
-}
-
-// MarkHooked records that the patched server is linked into this binary. The server calls it with
-// its version during initialization.
-func MarkHooked(server string) { version.SetPatchedServer(server) }
 
 // ErrNotPatched means that the program was built with etcd's own server, which calls no hooks and
 // would ignore all settings.
@@ -43,59 +33,53 @@ func Configure(s Settings) error {
 		return err
 	}
 
-	process.Lock()
-	defer process.Unlock()
-	process.configured = true
-	process.settings = s
-	enabled.Store(new(s.Mode != ModeOff))
+	process.Configure(s.resolve())
 	return nil
 }
 
-// enabled caches the result of Enabled, which the server calls for every request.
-var enabled atomic.Pointer[bool]
-
-// Enabled reports whether the hooks in the patched server are active, which they are unless the
-// mode is ModeOff. Without a call of Configure, the first call reads the mode from the environment.
-func Enabled() bool {
-	if on := enabled.Load(); on != nil {
-		return *on
+func init() {
+	process.FromEnviron = func() (process.Settings, error) {
+		s, err := FromEnviron()
+		if err == nil {
+			err = s.Validate()
+		}
+		return s.resolve(), err
 	}
-
-	// A concurrent call of Configure takes precedence.
-	s, _ := current()
-	enabled.CompareAndSwap(nil, new(s.Mode != ModeOff))
-	return *enabled.Load()
 }
 
-// Hook selects one of two implementations of a function for the patched server. It returns the
-// second argument, raftdv's replacement, if raftdv is enabled, and otherwise the first, etcd's
-// original.
-func Hook[F any](stock, hook F) F {
-	if Enabled() {
-		return hook
+// resolve returns what the servers need to know of s.
+func (s Settings) resolve() process.Settings {
+	s = s.withDefaults()
+	o := s.engineOptions()
+	return process.Settings{
+		Off:      s.Mode == ModeOff,
+		Disabled: joinList(s.Disable),
+
+		Engine: o,
+		Network: mesh.Config{
+			Fabrics:        s.Fabrics,
+			ShmDir:         s.ShmDir,
+			RDMA:           s.RDMA,
+			ListenUDP:      s.ListenUDP,
+			AdvertiseUDP:   s.AdvertiseUDP,
+			Priority:       s.Priority,
+			ControlTimeout: s.ControlTimeout,
+			DisableRelays:  !o.Relays,
+		},
+		PeerListeners:        s.peerListeners,
+		RequireFabric:        s.Mode == ModeRequire,
+		SuspectAfter:         s.SuspectAfter,
+		DropTransferRequests: s.dropTransferRequests,
+
+		ApplyAhead:       s.Uses(ApplyAhead) && o.EarlyCommit,
+		BatchRevocations: s.Uses(BatchRevocations),
+		GRPCTuning:       s.Uses(GRPCTuning),
+		LeaseInheritance: s.Uses(LeaseInheritance),
+		RevisionIndex:    s.RevisionIndex == SwitchOn,
+		WALZeroFill:      s.Uses(WALZeroFill),
 	}
-	return stock
 }
 
-// Current returns the process's settings, with defaults filled in. It may parse the environment,
-// so the patched server calls it when it creates a component, and not for each request. Invalid
-// settings are reported by the transport that [New] returns.
-func Current() Settings {
-	s, _ := current()
-	return s.withDefaults()
-}
-
-// current returns the settings in force.
-func current() (Settings, error) {
-	process.Lock()
-	defer process.Unlock()
-	if process.configured {
-		return process.settings, nil
-	}
-
-	s, err := FromEnviron()
-	if err != nil {
-		return s, err
-	}
-	return s, s.Validate()
-}
+// Retryable returns a context that allows the server to retry a write that did not arrive by gRPC, if a change of
+// leader loses it. The request must remain valid regardless of which member is the leader.
+func Retryable(ctx context.Context) context.Context { return retry.Retryable(ctx) }

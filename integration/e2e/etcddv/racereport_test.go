@@ -42,7 +42,7 @@ func TestOnlyTheRaceInEtcdAuthStoreIsIgnored(t *testing.T) {
 		check    = "go.etcd.io/etcd/server/v3/auth.(*authStore).IsAdminPermitted()"
 		create   = "go.etcd.io/etcd/server/v3/storage/schema.NewAuthBackend()"
 		use      = "go.etcd.io/etcd/server/v3/storage/schema.(*authBackend).ReadTx()"
-		hook     = "github.com/raftdv/dv/raftdv/etcdhook.Propose()"
+		hook     = "github.com/raftdv/dv/raftdv/etcdhook/hooks.Propose()"
 	)
 	report := func(writer, reader string) string {
 		return reportSeparator + "\nWARNING: DATA RACE\n" +

@@ -83,7 +83,7 @@ func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (buildS
 }
 
 // hookSymbol is a symbol name that occurs in every binary that links the raftdv transport.
-const hookSymbol = "github.com/raftdv/dv/raftdv/etcdhook.New"
+const hookSymbol = "github.com/raftdv/dv/raftdv/etcdhook/hooks.New"
 
 // checkKind verifies that a binary built as etcd-dv contains the raftdv transport and that one
 // built as stock etcd does not, so that the comparison is meaningful.

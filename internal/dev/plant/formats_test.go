@@ -40,7 +40,7 @@ var formatChanges = []driverBug{
 	},
 	{
 		name: "dv-revisions has another name",
-		file: "raftdv/etcdhook/revisions.go",
+		file: "raftdv/etcdhook/hooks/revisions.go",
 		old:  `"dv-revisions"`,
 		new:  `"dv-index"`,
 		test: "TestFilesHaveTheirDocumentedNames",
@@ -61,7 +61,7 @@ var formatChanges = []driverBug{
 	},
 	{
 		name: "dv-forced renames a key",
-		file: "raftdv/etcdhook/start.go",
+		file: "raftdv/etcdhook/hooks/start.go",
 		old:  `json:"members"`,
 		new:  `json:"voters"`,
 		test: "TestReleasedForcedFileStaysReadable",

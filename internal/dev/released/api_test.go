@@ -13,7 +13,7 @@ import (
 var (
 	// change matches a line of apidiff's report, and the name that it concerns, such as ./fabric/udp.Config.
 	change = regexp.MustCompile(`(?m)^- (.+?): (.*)$`)
-	// forPrograms matches the part of package etcdhook that is not for the patched server; see its comment.
+	// forPrograms matches the part of the released package etcdhook that was not for the patched server.
 	forPrograms = regexp.MustCompile(`^etcdhook\.(\(\*)?(Configure|Settings|FromEnviron|FromConfigFile|Usage|Retryable)\b`)
 )
 

@@ -2,7 +2,7 @@
 //
 // The raft loop handles one Ready at a time, and syncs the WAL inside it. Raft reports a commit only in the
 // next Ready, so the answer to a write would wait for the sync of later, unrelated entries. etcd's apply loop
-// is idle meanwhile, and [Node.ApplyUntil] uses that time. Raft still delivers the same entries later, and
+// is idle meanwhile, and [Applier.ApplyUntil] uses that time. Raft still delivers the same entries later, and
 // etcd skips them, as it does after a restart. The raft loop and the contents of the log do not change.
 //
 // These invariants hold:

@@ -1,7 +1,6 @@
 package forward
 
 import (
-	"context"
 	"sync"
 	"time"
 
@@ -70,22 +69,13 @@ func (t *Tracker) BeginReady(rd *raft.Ready) {
 	t.refresh()
 }
 
-// Watch returns a node that the server must use in place of n, so that t sees the messages of leaders.
-func (t *Tracker) Watch(n raft.Node) raft.Node { return watchedNode{Node: n, tracker: t} }
-
-type watchedNode struct {
-	raft.Node
-	tracker *Tracker
-}
-
-func (n watchedNode) Step(ctx context.Context, m *raftpb.Message) error {
-	if m.GetType() == raftpb.MsgHeartbeat || m.GetType() == raftpb.MsgApp {
-		n.tracker.hear(sender{id: types.ID(m.GetFrom()), term: m.GetTerm(), at: time.Now()})
+// Hear must be called with the messages for raft, among which it looks for those of leaders.
+func (t *Tracker) Hear(m *raftpb.Message) {
+	if m.GetType() != raftpb.MsgHeartbeat && m.GetType() != raftpb.MsgApp {
+		return
 	}
-	return n.Node.Step(ctx, m)
-}
+	s := sender{id: types.ID(m.GetFrom()), term: m.GetTerm(), at: time.Now()}
 
-func (t *Tracker) hear(s sender) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

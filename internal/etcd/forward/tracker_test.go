@@ -1,7 +1,6 @@
 package forward
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,10 +14,6 @@ import (
 
 const electionTimeout = time.Second
 
-type idleNode struct{ raft.Node }
-
-func (idleNode) Step(context.Context, *raftpb.Message) error { return nil }
-
 // An event is something that a Tracker observes.
 type event func(*Tracker)
 
@@ -30,7 +25,7 @@ func ready(leader, term uint64) event {
 
 func message(typ raftpb.MessageType, from, term uint64) event {
 	return func(t *Tracker) {
-		_ = t.Watch(idleNode{}).Step(context.Background(), &raftpb.Message{Type: &typ, From: &from, Term: &term})
+		t.Hear(&raftpb.Message{Type: &typ, From: &from, Term: &term})
 	}
 }
 

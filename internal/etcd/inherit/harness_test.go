@@ -1,7 +1,6 @@
 package inherit
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
@@ -15,7 +14,6 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/lease"
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/chans"
@@ -165,22 +163,9 @@ func (m *testMember) stepDown() {
 	synctest.Wait()
 }
 
-// A leadingNode is the raft node of a leader.
-type leadingNode struct {
-	raft.Node
-	term uint64
-}
-
-func (leadingNode) TransferLeadership(context.Context, uint64, uint64) {}
-
-func (n leadingNode) Status() (s raft.Status) {
-	s.HardState = &raftpb.HardState{Term: &n.term}
-	return s
-}
-
 // transfer asks m's raft for a transfer, which successor obeys.
-func (m *testMember) transfer(ctx context.Context, successor *testMember) {
-	m.WatchTransfers(leadingNode{term: m.last.Term}).TransferLeadership(ctx, uint64(m.id), uint64(successor.id))
+func (m *testMember) transfer(successor *testMember) {
+	m.TransferRequested(m.last.Term)
 	m.handOver(successor)
 }
 

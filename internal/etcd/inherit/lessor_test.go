@@ -82,7 +82,7 @@ func TestSlowElectionAmongDistantMembersKeepsTheRemainingTime(t *testing.T) {
 func TestTTLsRestartWhereStockEtcdRestartsThem(t *testing.T) {
 	for name, cause := range map[string]func(*testCluster){
 		"long pause":  func(c *testCluster) { c.m1.pause(electionTimeout+time.Millisecond, c.m2) },
-		"move-leader": func(c *testCluster) { c.m1.transfer(c.Context(), c.m2) },
+		"move-leader": func(c *testCluster) { c.m1.transfer(c.m2) },
 		"resignation": func(c *testCluster) { c.m2.campaignAgainst(c.m1) },
 		"long deafness": func(c *testCluster) {
 			c.m2.interruptedAt = time.Now().Add(-electionTimeout + shortPause/2)

@@ -10,7 +10,6 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/lease"
-	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/internal/base/chans"
 )
@@ -68,21 +67,9 @@ func (o *occurrence) within(term uint64, d time.Duration) bool {
 	return o.term == term && time.Since(o.at) < d
 }
 
-// WatchTransfers returns a node that the server must use in place of n. A transfer of leadership through it
-// restarts the TTLs, as in stock etcd. The transport's own transfers reach raft as messages instead.
-func (l *Lessor) WatchTransfers(n raft.Node) raft.Node {
-	return watchedNode{Node: n, transfers: &l.transfers}
-}
-
-type watchedNode struct {
-	raft.Node
-	transfers *transfers
-}
-
-func (n watchedNode) TransferLeadership(ctx context.Context, lead, successor uint64) {
-	n.transfers.requested.set(n.Status().GetTerm())
-	n.Node.TransferLeadership(ctx, lead, successor)
-}
+// TransferRequested must be called when the server asks raft for a transfer of leadership in the given term. Such a
+// transfer restarts the TTLs, as in stock etcd. The transport's own transfers reach raft as messages instead.
+func (l *Lessor) TransferRequested(term uint64) { l.transfers.requested.set(term) }
 
 // save keeps the expiries of a leader that is being demoted. The caller must hold l.mu.
 func (l *Lessor) save() {

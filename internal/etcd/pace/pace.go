@@ -23,25 +23,13 @@ const (
 	maxSyncTime = 400 * time.Millisecond
 )
 
-// Wrap returns a node that spreads a burst of large proposals over several Readys.
+// A Pacer spreads a burst of large proposals over several Readys.
 //
 // Raft would put the whole burst into one Ready, and the leader sends no heartbeat until it has written
 // that. Followers that have received the burst, or as much of it as raft lets be in flight, would then
 // replace the leader.
-//
-// syncTime returns how long the recent writes to the WAL have taken.
-func Wrap(n raft.Node, syncTime func() time.Duration) raft.Node {
-	return &pacedNode{
-		Node:     n,
-		syncTime: syncTime,
-		ownTurn:  make(turn, 1),
-		turn:     make(turn, 1),
-		renewed:  make(chan struct{}, 1),
-	}
-}
-
-type pacedNode struct {
-	raft.Node
+type Pacer struct {
+	status   func() raft.Status
 	syncTime func() time.Duration
 
 	// Each peer's proposals come one at a time. So do this member's own, by ownTurn, or they would crowd
@@ -51,6 +39,18 @@ type pacedNode struct {
 
 	used    atomic.Int64  // the part of MaxReadyBytes that this iteration has used
 	renewed chan struct{} // signaled when used is reset
+}
+
+// New returns a Pacer for the node with the given Status method. syncTime returns how long the recent writes to the WAL
+// have taken.
+func New(status func() raft.Status, syncTime func() time.Duration) *Pacer {
+	return &Pacer{
+		status:   status,
+		syncTime: syncTime,
+		ownTurn:  make(turn, 1),
+		turn:     make(turn, 1),
+		renewed:  make(chan struct{}, 1),
+	}
 }
 
 // A turn is held by one goroutine at a time, in the order of their arrival.
@@ -68,80 +68,72 @@ func (t turn) take(ctx context.Context) bool {
 
 func (t turn) release() { <-t }
 
-// Propose implements raft.Node.
-func (n *pacedNode) Propose(ctx context.Context, data []byte) error {
-	return n.pace(ctx, len(data), true, func() error { return n.Node.Propose(ctx, data) })
+// Propose passes data to propose, which is the node's method of that name, when there is room for it.
+func (p *Pacer) Propose(ctx context.Context, data []byte, propose func(context.Context, []byte) error) error {
+	return p.pace(ctx, len(data), true, func() error { return propose(ctx, data) })
 }
 
-// Step implements raft.Node.
-func (n *pacedNode) Step(ctx context.Context, m *raftpb.Message) error {
-	if m.GetType() != raftpb.MsgProp || len(m.Entries) == 0 {
-		return n.Node.Step(ctx, m)
+// Step is like Propose, for a MsgProp.
+func (p *Pacer) Step(
+	ctx context.Context, m *raftpb.Message, step func(context.Context, *raftpb.Message) error,
+) error {
+	if len(m.Entries) == 0 {
+		return step(ctx, m)
 	}
 
 	// Only small entries share a proposal.
 	size := len(m.Entries[0].GetData())
 	own := m.GetFrom() == m.GetTo()
-	return n.pace(ctx, size, own, func() error { return n.Node.Step(ctx, m) })
+	return p.pace(ctx, size, own, func() error { return step(ctx, m) })
 }
 
 // pace calls propose when there is room for an entry of the given size. If ctx is done first, the proposal
 // is lost without an error. etcd then reports its usual timeout, as for a proposal that waits for the disk.
-func (n *pacedNode) pace(ctx context.Context, size int, own bool, propose func() error) error {
+func (p *Pacer) pace(ctx context.Context, size int, own bool, propose func() error) error {
 	if size <= maxSmallEntry {
 		return propose()
 	}
 
 	// ownTurn includes the call of propose, or a burst would gather there while raft has no leader.
 	if own {
-		if !n.ownTurn.take(ctx) {
+		if !p.ownTurn.take(ctx) {
 			return nil
 		}
-		defer n.ownTurn.release()
+		defer p.ownTurn.release()
 	}
 
-	if !n.reserve(ctx, size) {
+	if !p.reserve(ctx, size) {
 		return nil
 	}
 	return propose()
 }
 
 // reserve waits for room for an entry of the given size, and returns false if ctx is done first.
-func (n *pacedNode) reserve(ctx context.Context, size int) bool {
-	if !n.turn.take(ctx) {
+func (p *Pacer) reserve(ctx context.Context, size int) bool {
+	if !p.turn.take(ctx) {
 		return false
 	}
-	defer n.turn.release()
+	defer p.turn.release()
 
-	for n.used.Load() >= MaxReadyBytes && n.syncTime() <= maxSyncTime && n.replicates() {
-		if !chans.Await(ctx, n.renewed) {
+	for p.used.Load() >= MaxReadyBytes && p.syncTime() <= maxSyncTime && p.replicates() {
+		if !chans.Await(ctx, p.renewed) {
 			return false
 		}
 	}
-	n.used.Add(int64(size))
+	p.used.Add(int64(size))
 	return true
 }
 
 // replicates reports whether this member would append a proposal and send it to followers. Only a leader's
 // status has their progress.
-func (n *pacedNode) replicates() bool {
-	status := n.Status()
+func (p *Pacer) replicates() bool {
+	status := p.status()
 	return len(status.Progress) > 1 && status.LeadTransferee == raft.None
 }
 
-// Advance implements raft.Node. Even if raft drops every proposal, the heartbeats keep causing Readys.
-func (n *pacedNode) Advance() {
-	n.Node.Advance()
-	n.renew()
-}
-
-// Stop implements raft.Node. The proposals that are waiting then fail with raft.ErrStopped.
-func (n *pacedNode) Stop() {
-	n.Node.Stop()
-	n.renew()
-}
-
-func (n *pacedNode) renew() {
-	n.used.Store(0)
-	chans.Signal(n.renewed)
+// Renew must be called after the node's Advance, and after its Stop. Even if raft drops every proposal, the heartbeats
+// keep causing Readys.
+func (p *Pacer) Renew() {
+	p.used.Store(0)
+	chans.Signal(p.renewed)
 }

@@ -29,7 +29,28 @@ type recordingNode struct {
 
 func newPacedNode(members int) (raft.Node, *recordingNode) {
 	inner := &recordingNode{members: members, accepted: make(chan uint64, 10*entriesPerReady)}
-	return Wrap(inner, func() time.Duration { return inner.latency }), inner
+	return pacedNode{Node: inner, pacer: New(inner.Status, func() time.Duration { return inner.latency })}, inner
+}
+
+// A pacedNode uses a Pacer as the server's node does.
+type pacedNode struct {
+	raft.Node
+	pacer *Pacer
+}
+
+func (n pacedNode) Propose(ctx context.Context, data []byte) error {
+	return n.pacer.Propose(ctx, data, n.Node.Propose)
+}
+
+func (n pacedNode) Step(ctx context.Context, m *raftpb.Message) error {
+	return n.pacer.Step(ctx, m, n.Node.Step)
+}
+
+func (n pacedNode) Advance() { n.pacer.Renew() }
+
+func (n pacedNode) Stop() {
+	n.Node.Stop()
+	n.pacer.Renew()
 }
 
 func (n *recordingNode) Propose(ctx context.Context, _ []byte) error {
@@ -137,7 +158,7 @@ func TestForwardedProposalDoesNotWaitForWholeBurstAtLeader(t *testing.T) {
 		inner.take()
 
 		// The next Ready has room for only two entries.
-		paced := n.(*pacedNode)
+		paced := n.(pacedNode).pacer
 		paced.used.Store(MaxReadyBytes - 2*largeEntry)
 		paced.renewed <- struct{}{}
 		if got := inner.take(); len(got) != 2 || !slices.Contains(got, 2) {

@@ -21,12 +21,13 @@ import (
 const (
 	serverModule = "go.etcd.io/etcd/server/v3"
 	rafthttpPath = serverModule + "/etcdserver/api/rafthttp"
-	hookImport   = `import "github.com/raftdv/dv/raftdv/etcdhook"`
+	// etcd has variables named hooks, so the import has another name.
+	hookImport = `import dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"`
 
-	// versionFile is generated to tell package etcdhook that the binary contains the patched
+	// versionFile is generated to tell package hooks that the binary contains the patched
 	// server.
 	versionFile = "etcdserver/dv_version.go"
-	versionText = "package etcdserver\n\n" + hookImport + "\n\nfunc init() { etcdhook.MarkHooked(%q) }\n"
+	versionText = "package etcdserver\n\n" + hookImport + "\n\nfunc init() { dvhooks.MarkHooked(%q) }\n"
 )
 
 // overlay holds the files that are added to the server, under their paths in its module.
@@ -159,7 +160,7 @@ func (f *sourceFile) rewrite(dir string) error {
 	}
 
 	splices := slices.Clone(f.splices)
-	if slices.ContainsFunc(splices, func(s splice) bool { return strings.Contains(s.text, "etcdhook.") }) {
+	if slices.ContainsFunc(splices, func(s splice) bool { return strings.Contains(s.text, "dvhooks.") }) {
 		splices = append(splices, insertAt(f.syntax.Name.End(), "\n\n"+hookImport))
 	}
 

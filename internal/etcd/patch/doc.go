@@ -10,7 +10,7 @@
 // The files hooks*.go list every change, with its purpose and the flag that disables it. Each hook is located
 // in the syntax tree, and Generate refuses a server in which it does not find exactly the expected
 // places. Code that needs the server's unexported names is in ordinary Go files below _overlay,
-// which are added to the copy. They reach all other code through package raftdv/etcdhook. [WriteDiff]
+// which are added to the copy. They reach all other code through package raftdv/etcdhook/hooks. [WriteDiff]
 // prints the result.
 //
 // No hook makes a type assertion, so that a change in etcd is a compile error. Where etcd hides a type

@@ -12,8 +12,8 @@ import (
 // An edit is a kind of change to the syntax tree.
 //
 // The kinds are chosen so that a hook cannot change the server's behavior with --dv-mode=off.
-// Inserted statements are guarded by etcdhook.Enabled, redirected calls go through etcdhook.Hook,
-// and etcdhook.New returns the literal that it wraps. Packages mvcc and lease cannot import etcdhook, so
+// Inserted statements are guarded by dvhooks.Enabled, redirected calls go through dvhooks.Hook,
+// and dvhooks.New returns the literal that it wraps. Packages mvcc and lease cannot import hooks, so
 // their statements are guarded by localGuard.
 type edit interface {
 	// String describes the kind of source code that the edit looks for.
@@ -56,7 +56,7 @@ func statementOf(stack []ast.Node) ast.Stmt {
 // localGuard is a condition in packages mvcc and lease that is false until a hook has enabled that package.
 const localGuard = "dvEnabled.Load()"
 
-func guarded(stmt string) string { return "if etcdhook.Enabled() {\n" + stmt + "\n}" }
+func guarded(stmt string) string { return "if dvhooks.Enabled() {\n" + stmt + "\n}" }
 
 // insertGuarded inserts stmt at pos, under localGuard if local is set.
 func insertGuarded(pos token.Pos, stmt string, local bool) []splice {
@@ -80,7 +80,7 @@ func (e redirect) match(n ast.Node, _ []ast.Node) []splice {
 	if c == nil {
 		return nil
 	}
-	return []splice{{pos: c.Fun.Pos(), end: c.Fun.End(), text: "etcdhook.Hook(" + e.call + ", " + e.to + ")"}}
+	return []splice{{pos: c.Fun.Pos(), end: c.Fun.End(), text: "dvhooks.Hook(" + e.call + ", " + e.to + ")"}}
 }
 
 // An insertBefore is an edit that finds a given function call and inserts a new statement before

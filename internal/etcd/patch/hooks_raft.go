@@ -4,12 +4,12 @@ package patch
 var raftHooks = []hook{
 	{
 		name: "transport",
-		purpose: "The server passes its rafthttp transport to etcdhook.New and uses the transport that New " +
+		purpose: "The server passes its rafthttp transport to dvhooks.New and uses the transport that New " +
 			"returns.",
 		flag: modeOff,
 		pkg:  "etcdserver",
 		in:   "NewServer",
-		edit: wrapLiteral{typ: "rafthttp.Transport", call: "etcdhook.New(srv, %s)"},
+		edit: wrapLiteral{typ: "rafthttp.Transport", call: "dvhooks.New(srv, %s)"},
 	},
 	{
 		name:    "transport-assertions",
@@ -17,7 +17,7 @@ var raftHooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver",
 		places:  2,
-		edit:    widenAssertion{typ: "*rafthttp.Transport", to: "etcdhook.Transport"},
+		edit:    widenAssertion{typ: "*rafthttp.Transport", to: "dvhooks.Transport"},
 	},
 	{
 		name:    "member-field",
@@ -25,7 +25,7 @@ var raftHooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver",
 		in:      "raftNode",
-		edit:    addField{field: "dv etcdhook.Member"},
+		edit:    addField{field: "dv dvhooks.Member"},
 	},
 	{
 		name: "propose",
@@ -119,7 +119,7 @@ var raftHooks = []hook{
 		in:      "bootstrapWALFromSnapshot",
 		edit: insertBefore{
 			call: "bwal.CommitedEntries",
-			stmt: "bwal.st.Commit = new(etcdhook.ForcedCommit(bwal.lg, bwal.snapshot, bwal.ents, bwal.st.GetCommit(), ci))",
+			stmt: "bwal.st.Commit = new(dvhooks.ForcedCommit(bwal.lg, bwal.snapshot, bwal.ents, bwal.st.GetCommit(), ci))",
 		},
 	},
 	{
@@ -136,7 +136,7 @@ var raftHooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver",
 		in:      "bootstrappedRaft.newRaftNode",
-		edit:    insertBeforeIf{cond: "len(b.peers) == 0", stmt: "etcdhook.SetRaftLimits(b.config)"},
+		edit:    insertBeforeIf{cond: "len(b.peers) == 0", stmt: "dvhooks.SetRaftLimits(b.config)"},
 	},
 	{
 		name:    "connect-node",
@@ -187,7 +187,7 @@ var raftHooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver",
 		in:      "ServerPeerV2",
-		edit:    addMethod{signature: "DVMember() *etcdhook.Member"},
+		edit:    addMethod{signature: "DVMember() *dvhooks.Member"},
 	},
 	{
 		name:    "peer-handler",

@@ -41,7 +41,7 @@ var servingHooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver/api/v3lock",
 		in:      "NewLockServer",
-		edit:    wrapResult{with: "etcdhook.LockServer(%s, c)"},
+		edit:    wrapResult{with: "dvhooks.LockServer(%s, c)"},
 	},
 	{
 		name:    "campaign",
@@ -49,7 +49,7 @@ var servingHooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver/api/v3election",
 		in:      "NewElectionServer",
-		edit:    wrapResult{with: "etcdhook.ElectionServer(%s, c)"},
+		edit:    wrapResult{with: "dvhooks.ElectionServer(%s, c)"},
 	},
 	{
 		name: "shutdown",

@@ -45,7 +45,7 @@ var storageHooks = []hook{
 		flag:    "--dv-disable=wal-zero-fill",
 		pkg:     "storage",
 		in:      "storage",
-		edit:    addField{field: "dvFiller etcdhook.WALFiller"},
+		edit:    addField{field: "dvFiller dvhooks.WALFiller"},
 	},
 	{
 		name:    "zero-fill-encoder-field",

@@ -59,7 +59,7 @@ func TestDiffShowsHooksAndChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"# " + hooks[0].name, hooks[0].purpose, "--- a/etcdserver/server.go", "+\ttr := etcdhook.New(srv, ",
+		"# " + hooks[0].name, hooks[0].purpose, "--- a/etcdserver/server.go", "+\ttr := dvhooks.New(srv, ",
 		"+++ b/etcdserver/dv_lease.go", `MarkHooked("v3.7.9")`,
 	} {
 		if !strings.Contains(out.String(), want) {
@@ -103,9 +103,9 @@ func TestHooksMakeNoTypeAssertions(t *testing.T) {
 		}
 	}
 
-	// These files look only at YAML values and at our own transport.
-	exempt := []string{"configfile.go", "inject_byzantine.go"}
-	for _, dir := range []string{"_overlay", filepath.Join(root(t), "raftdv/etcdhook")} {
+	// This file looks only at our own transport.
+	exempt := []string{"inject_byzantine.go"}
+	for _, dir := range []string{"_overlay", filepath.Join(root(t), "raftdv/etcdhook/hooks")} {
 		files, err := parseTree(dir)
 		if err != nil {
 			t.Fatal(err)
@@ -113,7 +113,7 @@ func TestHooksMakeNoTypeAssertions(t *testing.T) {
 		for _, f := range files {
 			for n := range ast.Preorder(f.syntax) {
 				if a, ok := n.(*ast.TypeAssertExpr); ok && !slices.Contains(exempt, f.name) {
-					t.Errorf("%s asserts the type of %s: use etcdhook.Server or addMethod", f.name, types.ExprString(a.X))
+					t.Errorf("%s asserts the type of %s: use dvhooks.Server or addMethod", f.name, types.ExprString(a.X))
 				}
 			}
 		}
@@ -122,7 +122,7 @@ func TestHooksMakeNoTypeAssertions(t *testing.T) {
 
 // TestPatchedServerEqualsStockEtcdInModeOff simplifies the patched server's syntax tree under the assumption that
 // --dv-mode=off, and expects the result to equal etcd's own. TestModeOffDisablesEveryHook in package
-// etcdhook checks that the simplifications are valid.
+// hooks checks that the simplifications are valid.
 func TestPatchedServerEqualsStockEtcdInModeOff(t *testing.T) {
 	if changed := changedWhenOff(t, hooks); len(changed) > 0 {
 		t.Errorf("with --dv-mode=off these files differ from etcd's: %v", changed)
@@ -191,17 +191,17 @@ func flattenOff(root ast.Node) (nodes []string) {
 				return false
 			}
 		case *ast.IfStmt:
-			isGuard := callOf(n.Cond, "etcdhook.Enabled") != nil || types.ExprString(n.Cond) == localGuard
+			isGuard := callOf(n.Cond, "dvhooks.Enabled") != nil || types.ExprString(n.Cond) == localGuard
 			if n.Init == nil && n.Else == nil && isGuard {
 				return false
 			}
 		case *ast.CallExpr:
-			if arg, ok := map[string]int{"etcdhook.Hook": 0, "etcdhook.New": 1}[types.ExprString(n.Fun)]; ok {
+			if arg, ok := map[string]int{"dvhooks.Hook": 0, "dvhooks.New": 1}[types.ExprString(n.Fun)]; ok {
 				nodes = append(nodes, flattenOff(n.Args[arg])...)
 				return false
 			}
 		case *ast.TypeAssertExpr:
-			if n.Type != nil && slices.Contains([]string{"etcdhook.Transport", "*rafthttp.Transport"}, types.ExprString(n.Type)) {
+			if n.Type != nil && slices.Contains([]string{"dvhooks.Transport", "*rafthttp.Transport"}, types.ExprString(n.Type)) {
 				nodes = append(append(nodes, "transport assertion"), flattenOff(n.X)...)
 				return false
 			}

@@ -26,18 +26,9 @@ type Transport interface {
 	BeginTransferRequest(ctx context.Context, successor uint64, byOperator bool) (end func())
 }
 
-// Wrap returns a node whose TransferLeadership waits for the successor.
-func Wrap(n raft.Node, cfg config.ServerConfig, transport Transport) raft.Node {
-	return &node{
-		Node:            n,
-		transport:       transport,
-		postponeFor:     cfg.ReqTimeout() / 2,
-		electionTimeout: cfg.ElectionTimeout(),
-	}
-}
-
-type node struct {
-	raft.Node
+// A Postponer makes a transfer of leadership wait for its successor.
+type Postponer struct {
+	node      raft.Node
 	transport Transport
 	// postponeFor limits the time for which a transfer waits for its successor.
 	postponeFor     time.Duration
@@ -47,6 +38,16 @@ type node struct {
 	requests atomic.Uint64
 }
 
+// New returns a Postponer for the transfers of n.
+func New(n raft.Node, cfg config.ServerConfig, transport Transport) *Postponer {
+	return &Postponer{
+		node:            n,
+		transport:       transport,
+		postponeFor:     cfg.ReqTimeout() / 2,
+		electionTimeout: cfg.ElectionTimeout(),
+	}
+}
+
 type shutdownKey struct{}
 
 // ForShutdown returns a context for the transfer of a leader that shuts down, whose successor no operator has chosen.
@@ -54,38 +55,38 @@ func ForShutdown(ctx context.Context) context.Context {
 	return context.WithValue(ctx, shutdownKey{}, true)
 }
 
-// TransferLeadership implements raft.Node. Raft drops writes during a transfer, and abandons it after an
+// TransferLeadership replaces the node's own. Raft drops writes during a transfer, and abandons it after an
 // election timeout, which is too short for a successor that must first fetch a burst of writes. The call
 // therefore blocks until the successor has nearly caught up, and writes are appended as usual meanwhile. As in
 // raft, a later call replaces an earlier one.
-func (n *node) TransferLeadership(ctx context.Context, lead, successor uint64) {
-	request := n.requests.Add(1)
-	term := n.Status().GetTerm()
+func (p *Postponer) TransferLeadership(ctx context.Context, lead, successor uint64) {
+	request := p.requests.Add(1)
+	term := p.node.Status().GetTerm()
 
-	end := n.transport.BeginTransferRequest(ctx, successor, ctx.Value(shutdownKey{}) == nil)
+	end := p.transport.BeginTransferRequest(ctx, successor, ctx.Value(shutdownKey{}) == nil)
 	defer end()
-	n.awaitSuccessor(ctx, successor)
+	p.awaitSuccessor(ctx, successor)
 
 	// In a later term, raft would forward the request, and depose the new leader.
-	replaced := n.requests.Load() != request
-	if ctx.Err() == nil && !replaced && n.Status().GetTerm() == term {
-		n.Node.TransferLeadership(ctx, lead, successor)
+	replaced := p.requests.Load() != request
+	if ctx.Err() == nil && !replaced && p.node.Status().GetTerm() == term {
+		p.node.TransferLeadership(ctx, lead, successor)
 	}
 }
 
 // awaitSuccessor waits for a bounded time until the successor has nearly caught up.
-func (n *node) awaitSuccessor(ctx context.Context, successor uint64) {
+func (p *Postponer) awaitSuccessor(ctx context.Context, successor uint64) {
 	// The caller's deadline must leave raft its usual time for the transfer itself.
-	limit := n.postponeFor
+	limit := p.postponeFor
 	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)-n.electionTimeout)
+		limit = min(limit, time.Until(deadline)-p.electionTimeout)
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
 	for range maxCatchUpRounds {
 		began := time.Now()
-		caughtUp := n.awaitCatchUp(ctx, successor)
+		caughtUp := p.awaitCatchUp(ctx, successor)
 		if !caughtUp || time.Since(began) <= briefCatchUp {
 			return
 		}
@@ -94,8 +95,8 @@ func (n *node) awaitSuccessor(ctx context.Context, successor uint64) {
 
 // awaitCatchUp waits until the successor has the entries that this leader has stored or sent by now. It returns
 // false if ctx is done first, or if the successor is not a follower of this member.
-func (n *node) awaitCatchUp(ctx context.Context, successor uint64) bool {
-	status := n.Status()
+func (p *Postponer) awaitCatchUp(ctx context.Context, successor uint64) bool {
+	status := p.node.Status()
 	target := lastIndex(&status)
 	for {
 		progress, follows := status.Progress[successor]
@@ -109,7 +110,7 @@ func (n *node) awaitCatchUp(ctx context.Context, successor uint64) bool {
 		if !chans.Await(ctx, time.After(catchUpPollInterval)) {
 			return false
 		}
-		status = n.Status()
+		status = p.node.Status()
 	}
 }
 

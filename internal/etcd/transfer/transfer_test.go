@@ -34,12 +34,39 @@ func (l *testLeader) BeginTransferRequest(_ context.Context, _ uint64, byOperato
 	return func() { l.requests.Add(-1) }
 }
 
+type postponingNode struct {
+	raft.Node
+	transfers *Postponer
+}
+
+func (n postponingNode) TransferLeadership(ctx context.Context, lead, successor uint64) {
+	n.transfers.TransferLeadership(ctx, lead, successor)
+}
+
+// A pacedNode paces forwarded proposals as the server's node does.
+type pacedNode struct {
+	raft.Node
+	pacer *pace.Pacer
+}
+
+func (n pacedNode) Step(ctx context.Context, m *raftpb.Message) error {
+	if m.GetType() == raftpb.MsgProp {
+		return n.pacer.Step(ctx, m, n.Node.Step)
+	}
+	return n.Node.Step(ctx, m)
+}
+
+func (n pacedNode) Advance() {
+	n.Node.Advance()
+	n.pacer.Renew()
+}
+
 // newBusyLeader returns the leader of three voters, whose followers have yet to fetch the given number of
 // entries. Unless wrapped is set, it uses the plain node of raft, as stock etcd does.
 func newBusyLeader(t *testing.T, wrapped bool, entries int) *testLeader {
 	l := &testLeader{Leader: leadertest.New(t, 3)}
 	if wrapped {
-		l.Node = Wrap(l.Node, leadertest.Config(), l)
+		l.Node = postponingNode{Node: l.Node, transfers: New(l.Node, leadertest.Config(), l)}
 	}
 	l.Elect()
 
@@ -202,7 +229,7 @@ func TestPostponedTransferBeginsOnlyIfStillWanted(t *testing.T) {
 func TestWritesForwardedDuringFailedTransferAreNeverAppended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newBusyLeader(t, true, 0)
-		l.Node = pace.Wrap(l.Node, func() time.Duration { return 0 })
+		l.Node = pacedNode{Node: l.Node, pacer: pace.New(l.Node.Status, func() time.Duration { return 0 })}
 		l.transfer(t.Context())
 		last := l.LastIndex()
 

@@ -20,7 +20,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/dev/sweep"
-	"github.com/raftdv/dv/raftdv/etcdhook"
+	"github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 var voters = &raftpb.ConfState{Voters: []uint64{1, 2, 3}}
@@ -202,7 +202,7 @@ func (h *history) checkCrashBeforeSave(m *member, applied *raftpb.Entry) {
 	}
 }
 
-// A database implements etcdhook.Database.
+// A database implements hooks.Database.
 type database struct{ index, term uint64 }
 
 func (d database) ConsistentIndex() uint64 { return d.index }
@@ -212,7 +212,7 @@ func (d database) DVTerm() uint64          { return d.term }
 func force(start *walpb.Snapshot, entries []*raftpb.Entry, commit uint64, db database) (index uint64, term any) {
 	core, logs := observer.New(zap.InfoLevel)
 	snapshot := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: start.Index, Term: start.Term}}
-	index = etcdhook.ForcedCommit(zap.New(core), snapshot, entries, commit, db)
+	index = hooks.ForcedCommit(zap.New(core), snapshot, entries, commit, db)
 	return index, logs.All()[0].ContextMap()["last-term"]
 }
 

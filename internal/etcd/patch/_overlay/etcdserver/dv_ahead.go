@@ -14,7 +14,7 @@ func (s *EtcdServer) dvApplyAhead(ep *etcdProgress, ap *toApply) (isAhead bool) 
 	return isAhead
 }
 
-// A dvApplyLoop implements etcdhook.ApplyLoop.
+// A dvApplyLoop implements dvhooks.ApplyLoop.
 type dvApplyLoop struct {
 	server   *EtcdServer
 	progress *etcdProgress

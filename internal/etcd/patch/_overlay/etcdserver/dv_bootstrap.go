@@ -4,19 +4,19 @@ import (
 	"go.etcd.io/etcd/server/v3/config"
 	"go.etcd.io/etcd/server/v3/etcdserver/cindex"
 
-	"github.com/raftdv/dv/raftdv/etcdhook"
+	dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 // dvPrepare finishes a restore, corrects the commit index that was read from the WAL, and checks that the member may
 // start. If not, it closes the WAL.
 func (wal *bootstrappedWAL) dvPrepare(cfg config.ServerConfig, ci cindex.ConsistentIndexer) error {
-	etcdhook.FinishRestore(cfg, wal.st, wal.w)
+	dvhooks.FinishRestore(cfg, wal.st, wal.w)
 
-	if commit := etcdhook.StartCommit(wal.ents, wal.st.GetCommit()); commit > wal.st.GetCommit() {
+	if commit := dvhooks.StartCommit(wal.ents, wal.st.GetCommit()); commit > wal.st.GetCommit() {
 		wal.st.Commit = &commit
 	}
 
-	err := etcdhook.CheckForced(cfg, etcdhook.Start{
+	err := dvhooks.CheckForced(cfg, dvhooks.Start{
 		Self:     uint64(wal.meta.nodeID),
 		Snapshot: wal.snapshot,
 		Log:      wal.ents,

@@ -6,7 +6,7 @@ import (
 	serverstorage "go.etcd.io/etcd/server/v3/storage"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv/etcdhook"
+	dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 // dvConnectNode wraps the raft node and its storage. Nothing uses either before the transport starts.
@@ -18,7 +18,7 @@ func (s *EtcdServer) dvConnectNode() {
 // dvStorage lets the member observe the writes to the WAL, and complete them before it is closed.
 type dvStorage struct {
 	serverstorage.Storage
-	member *etcdhook.Member
+	member *dvhooks.Member
 }
 
 func (d dvStorage) Save(hard *raftpb.HardState, entries []*raftpb.Entry) error {

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
+	dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 // A dvRequest is a request that the server is about to propose.
@@ -78,4 +79,4 @@ func (s *EtcdServer) dvPublish(ctx context.Context, r *pb.InternalRaftRequest) (
 }
 
 // DVRequiredLeader returns the leader, for a request that requires one.
-func (s *EtcdServer) DVRequiredLeader() types.ID { return etcdhook.RequiredLeader(s) }
+func (s *EtcdServer) DVRequiredLeader() types.ID { return dvhooks.RequiredLeader(s) }

@@ -5,11 +5,11 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 
-	"github.com/raftdv/dv/raftdv/etcdhook"
+	dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 // DVMember returns the state that raftdv adds to this server.
-func (s *EtcdServer) DVMember() *etcdhook.Member { return &s.r.dv }
+func (s *EtcdServer) DVMember() *dvhooks.Member { return &s.r.dv }
 
 // DVMembership returns the members, sorted by ID, and the number of members that have been removed.
 func (s *EtcdServer) DVMembership() (members []*membership.Member, removed int) {

@@ -12,14 +12,14 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
-	"github.com/raftdv/dv/raftdv/etcdhook"
+	dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 // dvNewStore replaces mvcc.New.
 func (s *EtcdServer) dvNewStore(
 	lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg mvcc.StoreConfig,
 ) mvcc.WatchableKV {
-	if !etcdhook.Current().Uses(etcdhook.DataCheck) {
+	if !dvhooks.ChecksData() {
 		return mvcc.DVNewUnchecked(lg, b, le, cfg)
 	}
 

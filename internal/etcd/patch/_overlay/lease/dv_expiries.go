@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// dvEnabled guards the hook in this package, which cannot import package etcdhook. Only DVEnable sets it.
+// dvEnabled guards the hook in this package, which cannot import package hooks. Only DVEnable sets it.
 var dvEnabled atomic.Bool
 
 // DVEnable enables the hook in this package for all lessors of the process.

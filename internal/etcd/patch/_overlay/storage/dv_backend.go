@@ -4,12 +4,12 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 
-	"github.com/raftdv/dv/raftdv/etcdhook"
+	dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 // dvNewBackend replaces backend.New.
 func dvNewBackend(cfg backend.BackendConfig) backend.Backend {
-	if !etcdhook.Current().Uses(etcdhook.BatchRevocations) {
+	if !dvhooks.BatchesRevocations() {
 		return backend.New(cfg)
 	}
 	return backend.DVNewBatching(cfg, schema.Lease)

@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	// dvEnabled guards the hooks in this package, which cannot import package etcdhook. It is set before a
+	// dvEnabled guards the hooks in this package, which cannot import package hooks. It is set before a
 	// store opens, because opening one can resume a compaction.
 	dvEnabled atomic.Bool
 	// dvHashing is set if the index must also hold the hashes of the records.

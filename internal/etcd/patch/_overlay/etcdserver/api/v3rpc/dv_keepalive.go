@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/lease"
 
-	"github.com/raftdv/dv/raftdv/etcdhook"
+	dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 // dvNewStreamInterceptor is newStreamInterceptor, except that the member decides whether a keep-alive stream has
@@ -21,7 +21,7 @@ func dvNewStreamInterceptor(s *etcdserver.EtcdServer) grpc.StreamServerIntercept
 // A dvLeaseServer is etcd's lease service with renewals in batches.
 type dvLeaseServer struct {
 	*LeaseServer
-	member *etcdhook.Member
+	member *dvhooks.Member
 }
 
 // LeaseKeepAlive runs etcd's own loop on a stream that renews leases in batches.
@@ -38,7 +38,7 @@ func (ls dvLeaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) err
 // A dvBatchLessor takes the results of renewals from one stream's batches.
 type dvBatchLessor struct {
 	etcdserver.Lessor
-	batches etcdhook.KeepAliveStream
+	batches dvhooks.KeepAliveStream
 }
 
 func (l dvBatchLessor) LeaseRenew(ctx context.Context, id lease.LeaseID) (int64, error) {

@@ -5,14 +5,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/raftdv/dv/raftdv/etcdhook"
+	dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"
 )
 
 // A dvMaintenanceServer is etcd's maintenance service with backups and hashes that include early commits,
 // and with defragmentations that are announced first. It passes on no data that is known to be wrong.
 type dvMaintenanceServer struct {
 	pb.MaintenanceServer
-	member *etcdhook.Member
+	member *dvhooks.Member
 }
 
 // Snapshot waits before etcd checks the client's permission, as a linearizable read does.
