@@ -66,8 +66,8 @@ lab: build stock ## Build bin/raftdv-lab and the servers that it runs (VARIANT=v
 	$(BUILD_LAB)
 	go build $(MODFILE) -tags byzantine -o $(BIN)/etcd-dv-byzantine ./cmd/etcd-dv
 
-stock: ## Build bin/etcd, the unmodified etcd server
-	go build -o $(BIN)/etcd go.etcd.io/etcd/server/v3
+stock: ## Build bin/etcd, the unmodified etcd server with the libraries of its release
+	go build -C integration/stock -o $(OUT)/etcd go.etcd.io/etcd/server/v3
 
 etcdctl: ## Build bin/etcdctl, etcd's command-line client
 	go build -C integration -o $(OUT)/$@ go.etcd.io/etcd/$@/v3
@@ -131,6 +131,7 @@ check: ## Run the linters and check compatibility, generated code and repository
 	@# Both runs in the root module have the same tags, so that the linter analyzes its dependencies once.
 	$(LINT) run --build-tags patched $$($(LIST_DIRS) ./... | grep -vxF "$$($(LIST_DIRS) $(PATCHED))")
 	cd integration && go mod tidy -diff && $(LINT) run
+	go mod tidy -C integration/stock -diff
 	cd internal/dev/tools && go mod tidy -diff && $(LINT) run && go test ./...
 	$(PATCH)
 	@# The linter does not support -modfile, so a workspace links the patched server.

@@ -4,11 +4,12 @@ updates:
     directories: [/, /integration]
     schedule: {interval: weekly}
     ignore:
-      # A new etcd version needs a review of the server patch. See CONTRIBUTING.md.
+      # A new etcd version needs a review of the server patch, and decides the versions of raft, of bbolt
+      # and of everything in /integration/stock. See CONTRIBUTING.md.
       - dependency-name: go.etcd.io/*
-    # The library must not require newer shared dependencies than etcd does, so
-    # only security updates are proposed.
-    open-pull-requests-limit: 0
+    groups:
+      libraries:
+        patterns: ["*"]
 
   - package-ecosystem: gomod
     directories: [/internal/dev/tools, "/internal/dev/tools/*"]

@@ -136,9 +136,9 @@ func linkFixtures(tree string) error {
 	return nil
 }
 
-// writeModFile runs cmd/etcd-dv-patch to write the go.mod file for building the server k. The file for
-// stock etcd replaces the patched server with the released one, so stock etcd and etcd-dv have the
-// same dependencies and differ only in the server.
+// writeModFile writes the go.mod file for building the server k with etcd's tests. The file for stock
+// etcd keeps the libraries of etcd's release, so that a test that fails because of a newer library
+// fails only with etcd-dv.
 func (w *workspace) writeModFile(ctx context.Context, k kind) error {
 	// A relative path keeps the location of the checkout out of the binaries.
 	tests, err := filepath.Rel(w.root, w.tests)
@@ -147,17 +147,36 @@ func (w *workspace) writeModFile(ctx context.Context, k kind) error {
 	} else {
 		tests = "./" + filepath.ToSlash(tests)
 	}
-	args := []string{
-		"run", "./cmd/etcd-dv-patch", "-q", "-out", w.modFile(k),
-		"-require", testsModule + "/...@" + w.testsVersion,
-		"-require", etcdModule + "etcdctl/v3@" + w.version,
-		"-require", etcdModule + "etcdutl/v3@" + w.version,
-		"-replace", testsModule + "=" + tests,
+	replace := testsModule + "=" + tests
+	require := []string{
+		testsModule + "/...@" + w.testsVersion,
+		etcdModule + "etcdctl/v3@" + w.version,
+		etcdModule + "etcdutl/v3@" + w.version,
 	}
 	if k == stock {
-		args = append(args, "-replace", serverModule+"="+serverModule+"@"+w.version)
+		return w.writeStockModFile(ctx, replace, require)
+	}
+
+	args := []string{"run", "./cmd/etcd-dv-patch", "-q", "-out", w.modFile(k), "-replace", replace}
+	for _, r := range require {
+		args = append(args, "-require", r)
 	}
 	_, err = toolchain.Go(ctx, w.root, args...)
+	return err
+}
+
+// writeStockModFile copies the module that builds stock etcd, and adds a replacement and requirements.
+func (w *workspace) writeStockModFile(ctx context.Context, replace string, require []string) error {
+	mod := w.modFile(stock)
+	for _, ext := range []string{".mod", ".sum"} {
+		if err := copyFile(strings.TrimSuffix(mod, ".mod")+ext, filepath.Join(w.root, "integration", "stock", "go"+ext)); err != nil {
+			return err
+		}
+	}
+	if _, err := toolchain.Go(ctx, w.root, "mod", "edit", "-replace="+replace, mod); err != nil {
+		return err
+	}
+	_, err := toolchain.Go(ctx, w.root, append([]string{"get", "-t", "-modfile=" + mod}, require...)...)
 	return err
 }
 

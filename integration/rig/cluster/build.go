@@ -15,6 +15,9 @@ import (
 // labModule is the path of the integration module.
 const labModule = "github.com/raftdv/dv/integration"
 
+// stockModule is the directory of the module that builds stock etcd with the libraries of its release.
+const stockModule = "integration/stock"
+
 // runVariable names the environment variable that identifies a run of a make target for tests. All
 // processes with the same value share their binaries.
 const runVariable = "RAFTDV_TEST_RUN"
@@ -142,7 +145,10 @@ func compile(ctx context.Context, p Program, root, path string) error {
 	}
 
 	module := root
-	if strings.HasPrefix(p.Package, labModule+"/") || p.Package == Etcdctl.Package {
+	switch {
+	case p.Package == Etcd.Package:
+		module = filepath.Join(root, stockModule)
+	case strings.HasPrefix(p.Package, labModule+"/") || p.Package == Etcdctl.Package:
 		module = filepath.Join(root, "integration")
 	}
 	_, err := toolchain.Go(ctx, module, append(args, p.Package)...)
