@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/chans"
@@ -48,11 +48,20 @@ func (t *Transport) TransferTimeLeft() (left time.Duration) {
 	return left
 }
 
-// PeerRank returns the rank of a peer as a successor of this member. It does not know whether the peer lags.
-func (t *Transport) PeerRank(id types.ID) placement.Rank {
+// ShutdownSuccessors returns those of the given peers that may take over from a leader that shuts down, the best
+// first. Equally good ones keep their order. raftStatus must be current.
+func (t *Transport) ShutdownSuccessors(peers []fabric.MemberID, raftStatus *raft.Status) []fabric.MemberID {
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
-	return t.driver.engine.Health.Rank(fabric.MemberID(id))
+	return t.driver.engine.Successors.ForShutdown(peers, raftStatus)
+}
+
+// OperatorMayChoose reports whether an operator may transfer leadership to a member, which it may unless that
+// member is unfit.
+func (t *Transport) OperatorMayChoose(id fabric.MemberID) bool {
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+	return t.driver.engine.Successors.OperatorMayChoose(id)
 }
 
 // A placementReporter reports where the leader is placed, and why.

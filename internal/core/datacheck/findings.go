@@ -105,27 +105,39 @@ type State struct {
 func (c *Checker) State() State {
 	s := State{Voter: c.self.voter, Diverged: c.self.divergedAt != 0}
 	for _, m := range c.members {
-		if m == c.self {
-			continue
+		if m != c.self {
+			s.Peers = append(s.Peers, c.describe(m))
 		}
-
-		p := Peer{
-			ID:        m.id,
-			Voter:     m.voter,
-			Publishes: m.publishes,
-			Relation:  c.relation(m),
-			Index:     m.comparedAt,
-			Log:       m.log,
-			Suspect:   m.section.suspect,
-			Damaged:   m.section.damage.Records > 0,
-			Diverged:  m.divergedAt != 0,
-			Unfit:     m.section.unfit,
-			Overruled: m.section.overruled,
-		}
-		if c.hasOtherLog(m) {
-			p.Log = Different
-		}
-		s.Peers = append(s.Peers, p)
 	}
 	return s
+}
+
+// Peer returns what is known of one peer. That is the zero value if it is no member.
+func (c *Checker) Peer(id fabric.MemberID) Peer {
+	for _, m := range c.members {
+		if m.id == id && m != c.self {
+			return c.describe(m)
+		}
+	}
+	return Peer{}
+}
+
+func (c *Checker) describe(m *member) Peer {
+	p := Peer{
+		ID:        m.id,
+		Voter:     m.voter,
+		Publishes: m.publishes,
+		Relation:  c.relation(m),
+		Index:     m.comparedAt,
+		Log:       m.log,
+		Suspect:   m.section.suspect,
+		Damaged:   m.section.damage.Records > 0,
+		Diverged:  m.divergedAt != 0,
+		Unfit:     m.section.unfit,
+		Overruled: m.section.overruled,
+	}
+	if c.hasOtherLog(m) {
+		p.Log = Different
+	}
+	return p
 }

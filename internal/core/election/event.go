@@ -120,8 +120,11 @@ type Output struct {
 	Discard []*raftpb.Message
 	// Rejections must be stepped into raft just before Inject. They end raft's pre-vote.
 	Rejections []*raftpb.Message
-	// Inject is a MsgTimeoutNow or MsgTransferLeader to step into raft, or nil.
+	// Inject is a MsgTimeoutNow to step into raft, or nil.
 	Inject *raftpb.Message
+	// HandOver is a term for which this member was elected although it cannot apply entries, or 0. If a peer
+	// may take over, the caller transfers leadership and calls HandedOver. Otherwise the request is repeated.
+	HandOver uint64
 	// Publish asks the caller to publish this member's row.
 	Publish bool
 	// Urgent is set with Publish if the row is a probe or the answer to one. The caller should send it
@@ -135,7 +138,7 @@ type Output struct {
 }
 
 func (o *Output) empty() bool {
-	requests := o.Inject != nil || o.Publish || o.Urgent || o.ProbeDisk
+	requests := o.Inject != nil || o.HandOver != 0 || o.Publish || o.Urgent || o.ProbeDisk
 	return !requests && len(o.Release)+len(o.Discard)+len(o.Rejections)+len(o.Events) == 0
 }
 

@@ -15,7 +15,7 @@ func descendingTimeouts(id uint64) time.Duration { return time.Minute / time.Dur
 
 // rankedWorld returns a cluster of three with descending timeouts, in which member 2 has just been elected.
 // Member 1 is the given one-way delay away from the others.
-func rankedWorld(seed uint64, distance time.Duration, health Health) (*world, *node) {
+func rankedWorld(seed uint64, distance time.Duration) (*world, *node) {
 	w := newWorld(setup{
 		seed:        seed,
 		voters:      3,
@@ -27,7 +27,6 @@ func rankedWorld(seed uint64, distance time.Duration, health Health) (*world, *n
 	})
 
 	leader := w.node(2)
-	leader.arb.SetHealth(health)
 	w.at(ms, func() {
 		must(leader.rn.Campaign())
 		w.pump(leader)
@@ -60,7 +59,7 @@ func TestShorterElectionTimeoutBreaksTiesButExcludesNoMember(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(10) {
-				w, leader := rankedWorld(seed, tc.distance, Health{})
+				w, leader := rankedWorld(seed, tc.distance)
 				w.node(3).arb.SetHealth(tc.nearHealth)
 				w.cut[link{from: leader.id, to: 3}] = tc.nearLags
 				w.load(leader, false)
@@ -75,21 +74,6 @@ func TestShorterElectionTimeoutBreaksTiesButExcludesNoMember(t *testing.T) {
 				wantLeader(t, w, tc.want)
 			}
 		})
-	}
-}
-
-func TestNewLeaderThatCannotApplyHandsOverToShorterElectionTimeout(t *testing.T) {
-	w, _ := rankedWorld(1, 0, Health{CannotApply: true})
-	w.run(time.Second, nil)
-	wantLeader(t, w, 3)
-}
-
-func TestShorterElectionTimeoutDoesNotFavorSuccessorThatLags(t *testing.T) {
-	lagging := &peer{row: section{electionTimeout: time.Second}}
-	current := &peer{row: section{electionTimeout: time.Minute, lower: entry{index: 1}}}
-
-	if h := new(handOver); h.isBetterSuccessor(lagging, current) || !h.isBetterSuccessor(current, lagging) {
-		t.Error("the successor that has caught up is not preferred")
 	}
 }
 

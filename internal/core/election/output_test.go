@@ -98,6 +98,8 @@ func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
 			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		case reflect.Pointer:
 			v.Set(reflect.New(v.Type().Elem()))
+		case reflect.Uint64:
+			v.SetUint(1)
 		default:
 			v.SetBool(true)
 		}

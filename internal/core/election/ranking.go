@@ -29,6 +29,39 @@ func (a *Arbiter) Rank(id fabric.MemberID) placement.Rank {
 	return rank
 }
 
+// A Prospect is what the rows tell a leader about a peer as its successor.
+type Prospect struct {
+	Rank  placement.Rank
+	Voter bool
+	// Stalled is set if the peer has announced any field of Health.
+	Stalled bool
+	// Unsteady is set if the peer is late with its heartbeats, hears no majority, or keeps causing elections.
+	Unsteady bool
+	// Match is the last index that the peer has acknowledged in this term, or 0. Commit is this leader's.
+	Match  uint64
+	Commit uint64
+}
+
+// Prospect describes a peer. In mode Off, only Rank and Voter are set.
+func (a *Arbiter) Prospect(id fabric.MemberID) Prospect {
+	seen := Prospect{Rank: a.Rank(id), Voter: a.roster.isVoter(id)}
+	p := a.roster.peer(id)
+	if p == nil || a.mode == Off {
+		return seen
+	}
+
+	isolated := p.suspected() || (a.roster.participates(p) && !a.roster.isConnected(id))
+	seen.Unsteady = isolated || a.guard.isDisruptive(p) || a.budget.charges(p) >= allowance
+	seen.Stalled = p.announces(flagApplyStalled)
+	seen.Commit = a.raft.commit
+
+	// An entry of an older term may not be the leader's. A voter that cannot endorse may have been rolled back.
+	if p.row.lower.term == a.raft.term && (a.abstention.canEndorse(id) || !seen.Voter) {
+		seen.Match = p.row.lower.index
+	}
+	return seen
+}
+
 // SuccessorDue returns the time by which the transfer of leadership that a leader has announced must have
 // succeeded. It is in the past if there is none.
 func (a *Arbiter) SuccessorDue() time.Duration {
@@ -46,7 +79,7 @@ func (a *Arbiter) IsVoter(id fabric.MemberID) bool { return a.roster.isVoter(id)
 // Unranked returns a live voter that takes no part in placement, or 0 if all do.
 func (a *Arbiter) Unranked() fabric.MemberID { return a.roster.unranked(0) }
 
-// Describe fills in what the arbiter knows of v. It reuses v.Peers.
+// Describe fills in what the arbiter knows of v, apart from what Prospect tells. It reuses v.Peers.
 func (a *Arbiter) Describe(v *placement.View) {
 	members := &a.roster.members
 	*v = placement.View{
@@ -59,23 +92,14 @@ func (a *Arbiter) Describe(v *placement.View) {
 	}
 
 	for _, p := range a.roster.peers {
-		isVoter := a.roster.isVoter(p.id)
-		connected := a.roster.participates(p) && a.roster.isConnected(p.id)
-		trusted := !a.guard.isDisruptive(p) && a.budget.charges(p) < allowance && !p.row.is(flagApplyStalled)
-		seen := placement.Peer{
+		v.Peers = append(v.Peers, placement.Peer{
 			ID:         p.id,
-			Voter:      isVoter,
+			Voter:      a.roster.isVoter(p.id),
 			Rank:       a.Rank(p.id),
 			Reports:    p.row.is(flagReports),
 			Report:     p.row.report,
 			ReportedAt: p.rowAt,
-			Fit:        connected && trusted,
-		}
-		// An entry of an older term may not be the leader's. A voter that cannot endorse may have been rolled back.
-		if p.row.lower.term == a.raft.term && (p.row.is(flagCanEndorse) || !isVoter) {
-			seen.Match = p.row.lower.index
-		}
-		v.Peers = append(v.Peers, seen)
+		})
 	}
 
 	leads := a.raft.role == roleLeader && a.leader.claim == leaderClaim(a.raft.term, a.cfg.Self)
@@ -99,9 +123,6 @@ func (f facts) rank(id fabric.MemberID) placement.Rank {
 	if p := f.roster.peer(id); p != nil && p.seen {
 		rank.ElectionTimeout = p.row.electionTimeout
 		report = p.row.report
-		if p.row.is(flagApplyStalled) {
-			rank.Condition = placement.Stalled
-		}
 	}
 
 	// Some members may still hear the claimant that they are replacing.

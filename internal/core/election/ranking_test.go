@@ -34,8 +34,9 @@ func TestLeaderDescribesItsPeersForPlacement(t *testing.T) {
 		t.Fatalf("got %+v, although only a learner takes no part", v)
 	}
 	for _, p := range v.Peers {
-		if p.Match != v.LastIndex || p.Voter != (p.ID != 4) || p.Fit != (p.ID != 3) {
-			t.Errorf("got %+v, with the last index %d", p, v.LastIndex)
+		want := Prospect{Rank: p.Rank, Voter: p.ID != 4, Stalled: p.ID == 3, Match: v.LastIndex, Commit: v.LastIndex}
+		if got := leader.arb.Prospect(p.ID); got != want || p.Voter != want.Voter {
+			t.Errorf("got %+v and %+v, want %+v", p, got, want)
 		}
 	}
 }

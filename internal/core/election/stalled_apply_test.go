@@ -15,6 +15,17 @@ func stallFollowers(w *world, leader *node, n int) {
 	}
 }
 
+// handOver stands in for the engine, and transfers leadership to a voter that has caught up and can apply.
+func (n *node) handOver() {
+	for _, p := range n.arb.roster.peers {
+		if seen := n.arb.Prospect(p.id); seen.Voter && seen.Match != 0 && !seen.Stalled && !seen.Unsteady {
+			n.arb.HandedOver()
+			n.rn.TransferLeader(uint64(p.id))
+			return
+		}
+	}
+}
+
 func TestMemberThatCannotApplyIsElectedOnlyIfNoOtherCanWin(t *testing.T) {
 	for _, tc := range []struct{ voters, stalled int }{
 		{voters: 3, stalled: 1},

@@ -674,6 +674,10 @@ func (w *world) act(n *node) {
 		}
 	}
 
+	if out.HandOver != 0 {
+		n.handOver()
+	}
+
 	if at := w.when(n, n.arb.Deadline()); n.wake <= w.now || at < n.wake {
 		n.wake = at
 		w.events.push(max(w.now, at), simEvent{n: n, incarnation: n.incarnation})

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/endpoint"
@@ -32,6 +33,7 @@ type Engine struct {
 	Audit      *Audit      // feeds the auditor
 	DataCheck  *DataCheck  // compares the members' state machines
 	Health     *Health     // judges this member's health
+	Successors *Successors // decides who may take over the leadership
 	Transfers  *Transfers  // transfers leadership
 	Placement  *Placement  // decides which member should lead
 	Order      *Order      // delivers raft's messages in one order
@@ -57,8 +59,15 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 	positions := &positions{env: env, enabled: cfg.QuorumReads || cfg.EarlyCommit}
 	dataCheck := newDataCheck(env)
 	retries := newRetries(env)
-	transfers := &Transfers{env: env}
-	health := newHealth(env, dataCheck, transfers)
+
+	var monitor *health.Monitor
+	if cfg.Health != nil {
+		monitor = health.New(*cfg.Health, env.now)
+	}
+	successors := &Successors{env: env, dataCheck: dataCheck, monitor: monitor}
+	transfers := &Transfers{env: env, successors: successors}
+	health := &Health{env: env, successors: successors, transfers: transfers, monitor: monitor}
+
 	return &Engine{
 		env:        env,
 		Outbox:     &env.outbox,
@@ -71,8 +80,9 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 		Audit:      &Audit{env: env, nextAt: now.Mono + auditEvery},
 		DataCheck:  dataCheck,
 		Health:     health,
+		Successors: successors,
 		Transfers:  transfers,
-		Placement:  newPlacement(env, health, transfers),
+		Placement:  newPlacement(env, health, successors, transfers),
 		Order:      newOrder(env),
 		rows:       &rows{env: env, writer: wire.NewRowWriter(cfg.Self)},
 		flow:       &flow{env: env},
@@ -196,14 +206,14 @@ func (e *Engine) distribute(out election.Output) {
 		e.out.toRaft(m)
 	}
 
-	switch m := out.Inject; m.GetType() {
-	case raftpb.MsgTimeoutNow:
+	if out.Inject != nil {
 		for _, rejection := range out.Rejections {
 			e.out.Raft = append(e.out.Raft, ToRaft{Message: rejection, Campaign: true})
 		}
-		e.out.Raft = append(e.out.Raft, ToRaft{Message: m, Campaign: true})
-	case raftpb.MsgTransferLeader:
-		e.Transfers.propose(m)
+		e.out.Raft = append(e.out.Raft, ToRaft{Message: out.Inject, Campaign: true})
+	}
+	if out.HandOver != 0 {
+		e.Transfers.handOver(out.HandOver)
 	}
 
 	if out.Publish {

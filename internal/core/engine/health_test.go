@@ -47,7 +47,7 @@ func damagedLeader(t *testing.T) (*testEngine, *raft.Status) {
 }
 
 func TestImpairedLeaderHandsOverToTheBestPeerThatHasCaughtUp(t *testing.T) {
-	behind := tracker.Progress{State: tracker.StateReplicate, Match: 5000 - health.MaxSuccessorLag - 1}
+	behind := tracker.Progress{State: tracker.StateReplicate, Match: 5000 - maxSuccessorLag - 1}
 	for name, tc := range map[string]struct {
 		change func(*raft.Status)
 		want   fabric.MemberID

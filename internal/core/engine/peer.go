@@ -67,6 +67,13 @@ func (s *peerSet) get(id fabric.MemberID) *peer {
 	return nil
 }
 
+func (s *peerSet) ids() (ids []fabric.MemberID) {
+	for _, p := range s.all {
+		ids = append(ids, p.id)
+	}
+	return ids
+}
+
 func (s *peerSet) add(p *peer) {
 	i, _ := slices.BinarySearchFunc(s.all, p, func(a, b *peer) int { return cmp.Compare(a.id, b.id) })
 	s.all = slices.Insert(s.all, i, p)

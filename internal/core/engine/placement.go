@@ -15,9 +15,10 @@ import (
 // that the planner asks for.
 type Placement struct {
 	*env
-	health    *Health
-	transfers *Transfers
-	planner   *placement.Planner // nil without Config.Placement
+	health     *Health
+	successors *Successors
+	transfers  *Transfers
+	planner    *placement.Planner // nil without Config.Placement
 
 	view        placement.View // as of the last update
 	storedBytes uint64
@@ -31,8 +32,8 @@ type Move struct {
 	Successor placement.Rank
 }
 
-func newPlacement(env *env, health *Health, transfers *Transfers) *Placement {
-	p := &Placement{env: env, health: health, transfers: transfers}
+func newPlacement(env *env, health *Health, successors *Successors, transfers *Transfers) *Placement {
+	p := &Placement{env: env, health: health, successors: successors, transfers: transfers}
 	if env.cfg.Placement != nil {
 		p.planner = placement.New(*env.cfg.Placement, env.now)
 		env.arbiter.SetReport(p.planner.Report())
@@ -89,11 +90,12 @@ func (p *Placement) advance() {
 		v.Chosen = p.transfers.isChosen(v.Term)
 		v.Busy = v.Busy || p.transfers.isBusy(v.Term)
 
-		compared := p.health.dataCheck.State().Peers
 		for i := range v.Peers {
 			peer := &v.Peers[i]
-			peer.Rank = p.health.Rank(peer.ID)
-			peer.Fit = peer.Fit && p.health.isAsHealthy(peer.ID) && !isInDoubt(compared, peer.ID)
+			judged := p.successors.judge(forPlacement, peer.ID, nil)
+			peer.Rank = judged.rank
+			peer.Fit = !judged.refused
+			peer.Match = judged.match
 		}
 	}
 

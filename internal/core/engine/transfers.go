@@ -18,6 +18,7 @@ const chosenContext = "Chosen"
 // that are requested, by an operator or a shutdown, because raft lets any transfer replace the one in progress.
 type Transfers struct {
 	*env
+	successors *Successors
 
 	// waiting counts the requests that have not reached raft yet. Raft may work on the latest until busyUntil.
 	waiting   int
@@ -64,7 +65,7 @@ func (t *Transfers) request(successor fabric.MemberID, byOperator bool) {
 
 	// The request may first wait for its successor. A later abort would end the requested transfer.
 	if t.own.term != 0 && !t.own.ordered {
-		t.askRaft(t.cfg.Self)
+		t.askRaft(t.cfg.Self, t.own.term)
 	}
 	t.own = ownTransfer{}
 
@@ -97,23 +98,30 @@ func (t *Transfers) isBusy(term uint64) bool {
 func (t *Transfers) start(own ownTransfer) {
 	t.choice = 0
 	t.own = own
-	t.askRaft(own.successor)
+	t.askRaft(own.successor, own.term)
 }
 
-// propose passes on the arbiter's request m for a transfer, unless another has been requested.
-func (t *Transfers) propose(m *raftpb.Message) {
+// handOver makes the one attempt of a leader that was elected for the given term although it cannot apply entries,
+// as soon as a peer may take over. A requested transfer takes the place of that attempt.
+func (t *Transfers) handOver(term uint64) {
+	successors := t.successors.choose(forStall, t.peers.ids(), nil)
+	if len(successors) == 0 {
+		return
+	}
+
+	t.arbiter.HandedOver()
 	if !t.isRequested() {
 		t.choice = 0
-		t.out.toRaft(m)
+		t.askRaft(successors[0], term)
 	}
 }
 
-func (t *Transfers) askRaft(successor fabric.MemberID) {
+func (t *Transfers) askRaft(successor fabric.MemberID, term uint64) {
 	t.out.toRaft(&raftpb.Message{
 		Type: raftpb.MsgTransferLeader.Enum(),
 		From: new(uint64(successor)), // Raft takes the successor from this field.
 		To:   new(uint64(t.cfg.Self)),
-		Term: new(t.own.term), // Raft ignores the request in a later term, instead of forwarding it.
+		Term: new(term), // Raft ignores the request in a later term, instead of forwarding it.
 	})
 }
 
@@ -160,7 +168,7 @@ func (t *Transfers) advance(leads uint64) {
 	}
 
 	if t.own.term == leads {
-		t.askRaft(t.cfg.Self) // A transfer to the leader itself ends the one in progress.
+		t.askRaft(t.cfg.Self, leads) // A transfer to the leader itself ends the one in progress.
 	}
 	t.own = ownTransfer{}
 }

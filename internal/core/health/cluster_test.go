@@ -219,5 +219,5 @@ func (c *cluster) wantNothingMoved() {
 	}
 }
 
-// caughtUp is the progress of peers that all have the same log.
-func caughtUp(fabric.MemberID) (Successor, bool) { return Successor{Match: 1}, true }
+// followers lists the successors of member 1 in a cluster of three.
+var followers = []fabric.MemberID{2, 3}

@@ -1,11 +1,8 @@
 package health
 
 import (
-	"cmp"
+	"slices"
 	"time"
-
-	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/placement"
@@ -70,45 +67,19 @@ func (m *Monitor) allRetry() bool {
 	return m.cfg.Retries && m.countVoters(loses) == 0
 }
 
-// MaxSuccessorLag is how many entries a member may lack and still count as having caught up. During a
-// transfer of leadership, raft accepts no writes until the successor has them all.
-const MaxSuccessorLag = 1000
-
-// CaughtUp reports whether a follower of the leader with the given status could take over without delay.
-func CaughtUp(leader *raft.Status, follower uint64) bool {
-	p := leader.Progress[follower]
-	return p.State == tracker.StateReplicate && p.Match+MaxSuccessorLag >= leader.GetCommit()
-}
-
-// A Successor describes a peer that could take over from the leader.
-type Successor struct {
-	Rank placement.Rank
-	// Match is the last index in the peer's log.
-	Match uint64
-}
-
-// BeginTransfer is called at a leader. It returns false unless the leader must transfer leadership now.
-// describe returns false if a peer must not lead, for example because it has not caught up.
-func (m *Monitor) BeginTransfer(describe func(fabric.MemberID) (Successor, bool)) (_ Transfer, ok bool) {
+// BeginTransfer is called at a leader, with the peers that may take over, the best first. It chooses the first
+// that is healthier, and returns false unless the leader must transfer leadership now.
+func (m *Monitor) BeginTransfer(successors []fabric.MemberID) (_ Transfer, ok bool) {
 	cause := m.TransferCause()
 	if cause == 0 {
 		return Transfer{}, false
 	}
 
-	var best *peer
-	var toBeat Successor
-	for _, p := range m.peers {
-		s, ok := describe(p.id)
-		if !ok || !m.canTakeOver(p, cause) {
-			continue
-		}
-
-		if best == nil || cmp.Or(s.Rank.Compare(toBeat.Rank), cmp.Compare(toBeat.Match, s.Match)) < 0 {
-			best = p
-			toBeat = s
-		}
-	}
-	if best == nil {
+	best := slices.IndexFunc(successors, func(id fabric.MemberID) bool {
+		p := m.peer(id)
+		return p != nil && p.voter && m.isHealthier(p, cause) && m.hasEvidence(p, cause)
+	})
+	if best < 0 {
 		return Transfer{}, false
 	}
 
@@ -119,32 +90,37 @@ func (m *Monitor) BeginTransfer(describe func(fabric.MemberID) (Successor, bool)
 	}
 
 	m.extendBackoff()
-	return Transfer{To: best.id, Cause: cause, Patience: patience}, true
+	return Transfer{To: successors[best], Cause: cause, Patience: patience}, true
 }
 
-// Condition returns how fit a peer is to lead, as far as the monitor can tell.
-func (m *Monitor) Condition(id fabric.MemberID) placement.Condition {
-	switch p := m.peer(id); {
-	case p == nil || !m.hears(p):
-		return placement.Suspected
-	case m.isMeasured(p) && p.report.Symptoms != 0:
-		return placement.HasSymptoms
-	}
-	return placement.Healthy
+// A Prospect is what a monitor knows about a peer as the successor of its member.
+type Prospect struct {
+	Condition placement.Condition
+	// Sicker is set if the peer is impaired, has a symptom that this member lacks, or publishes no account.
+	Sicker      bool
+	CannotApply bool
+	Stopping    bool
 }
 
-// Account returns the current account of a peer, and false if there is none.
-func (m *Monitor) Account(id fabric.MemberID) (Account, bool) {
+// Prospect describes a peer.
+func (m *Monitor) Prospect(id fabric.MemberID) Prospect {
 	p := m.peer(id)
-	if p == nil || !m.isMeasured(p) {
-		return Account{}, false
+	switch {
+	case p == nil || !m.hears(p):
+		return Prospect{Condition: placement.Suspected}
+	case !m.isMeasured(p):
+		return Prospect{Sicker: true}
 	}
-	return p.report.Account, true
-}
 
-func (m *Monitor) canTakeOver(p *peer, cause Symptoms) bool {
-	cannotApply := m.isMeasured(p) && p.report.cannotApply
-	return p.voter && !cannotApply && m.isHealthier(p, cause) && m.hasEvidence(p, cause)
+	seen := Prospect{
+		Sicker:      p.report.Impaired != 0 || p.report.Symptoms&^m.own.Symptoms != 0,
+		CannotApply: p.report.cannotApply,
+		Stopping:    p.report.Stopping,
+	}
+	if p.report.Symptoms != 0 {
+		seen.Condition = placement.HasSymptoms
+	}
+	return seen
 }
 
 func (m *Monitor) extendBackoff() {

@@ -44,9 +44,9 @@ func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
 		want    fabric.MemberID
 	}{
 		"no cause":                       {[3]func(*member){healthy, healthy, healthy}, 0},
-		"the longest log wins":           {[3]func(*member){defragments, healthy, healthy}, 3},
+		"the first successor wins":       {[3]func(*member){defragments, healthy, healthy}, 3},
 		"a peer defragments too":         {[3]func(*member){defragments, healthy, defragments}, 2},
-		"a peer has a slow disk":         {[3]func(*member){defragments, healthy, slow}, 2},
+		"a slow disk is the lesser evil": {[3]func(*member){defragments, healthy, slow}, 3},
 		"a peer is down":                 {[3]func(*member){defragments, healthy, down}, 2},
 		"a stock peer would lose":        {[3]func(*member){defragments, stock, healthy}, 0},
 		"a peer does not retry":          {[3]func(*member){slow, healthy, func(m *member) { m.cfg.Retries = false }}, 0},
@@ -61,46 +61,34 @@ func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
 		}
 		c.run(5 * time.Second)
 
-		got, _ := c.members[0].BeginTransfer(func(id fabric.MemberID) (Successor, bool) {
-			return Successor{Rank: placement.Rank{Condition: c.members[0].Condition(id)}, Match: uint64(id)}, true
-		})
+		got, _ := c.members[0].BeginTransfer([]fabric.MemberID{3, 2})
 		if got.To != tc.want {
 			t.Errorf("%s: got %+v, want the successor %d", name, got, tc.want)
 		}
 	}
 }
 
-func TestShorterElectionTimeoutDecidesAmongHealthySuccessorsThatHaveCaughtUp(t *testing.T) {
-	const distant, near = 2, 3
-	successors := map[fabric.MemberID]Successor{
-		distant: {Match: 11, Rank: placement.Rank{ElectionTimeout: 5 * time.Second}},
-		near:    {Match: 10, Rank: placement.Rank{ElectionTimeout: time.Second}},
-	}
+func TestProspectComparesAPeerWithThisMember(t *testing.T) {
+	slow := func(m *member) { m.syncTime = 100 * ms }
+	healthy := func(*member) {}
 
 	for name, tc := range map[string]struct {
-		nearIsSlow bool
-		nearLags   bool
-		want       fabric.MemberID
+		self, peer func(*member)
+		want       Prospect
 	}{
-		"both can take over": {want: near},
-		"slow disk":          {nearIsSlow: true, want: distant},
-		"not caught up":      {nearLags: true, want: distant},
+		"healthy":        {healthy, healthy, Prospect{}},
+		"slow disk":      {healthy, slow, Prospect{Condition: placement.HasSymptoms, Sicker: true}},
+		"shared symptom": {slow, slow, Prospect{Condition: placement.HasSymptoms}},
+		"stock":          {healthy, func(m *member) { m.stock = true }, Prospect{Sicker: true}},
+		"down":           {healthy, func(m *member) { m.cut = true }, Prospect{Condition: placement.Suspected}},
 	} {
 		c := newCluster(t, 3)
-		leader := c.members[0]
-		leader.damaged = true
-		if tc.nearIsSlow {
-			c.members[near-1].syncTime = 100 * ms
-		}
+		tc.self(c.members[0])
+		tc.peer(c.members[1])
 		c.run(5 * time.Second)
 
-		got, _ := leader.BeginTransfer(func(id fabric.MemberID) (Successor, bool) {
-			s := successors[id]
-			s.Rank.Condition = leader.Condition(id)
-			return s, id != near || !tc.nearLags
-		})
-		if got.To != tc.want {
-			t.Errorf("%s: got %+v, want the successor %d", name, got, tc.want)
+		if got := c.members[0].Prospect(2); got != tc.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
 		}
 	}
 }
@@ -111,10 +99,10 @@ func TestPeerThatHasNotCaughtUpIsPassedOverWithoutAPause(t *testing.T) {
 	m.defragmenting = true
 	c.run(100 * ms)
 
-	if got, ok := m.BeginTransfer(func(fabric.MemberID) (Successor, bool) { return Successor{}, false }); ok {
+	if got, ok := m.BeginTransfer(nil); ok {
 		t.Errorf("got %+v", got)
 	}
-	if _, ok := m.BeginTransfer(caughtUp); !ok {
+	if _, ok := m.BeginTransfer(followers); !ok {
 		t.Error("no transfer began after the peers had caught up")
 	}
 }
@@ -125,7 +113,7 @@ func TestTransfersBecomeRareAndRecoverAfterACalmPeriod(t *testing.T) {
 	m := c.members[0]
 	attemptsIn := func(d time.Duration) (n int) {
 		for end := c.now + d; c.now < end; c.run(250 * ms) {
-			if _, ok := m.BeginTransfer(caughtUp); ok {
+			if _, ok := m.BeginTransfer(followers); ok {
 				n++
 			}
 		}

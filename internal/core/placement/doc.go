@@ -1,7 +1,7 @@
 // Package placement decides which member should lead. See docs/design/elections.md#placement.
 //
-// A [Rank] orders the members wherever a leader is chosen: in an election, at a shutdown, and when a leader
-// is impaired. A [Planner] is a pure state machine that measures its member's distance from a majority and,
+// A [Rank] orders the members wherever a leader is chosen: in an election, and among the successors that the
+// engine permits. A [Planner] is a pure state machine that measures its member's distance from a majority and,
 // at the leader, decides when to hand over to a voter that is clearly better. The planners exchange a
 // [Report] in their members' rows.
 //

@@ -31,8 +31,6 @@ type Condition uint8
 const (
 	Healthy     Condition = iota
 	HasSymptoms           // something is wrong with it, although it may serve as well as the others
-	Lagging               // it lacks entries, so writes would wait for it during a transfer
-	Stalled               // it is impaired, or cannot apply entries
 	Suspected             // it seems to have failed
 )
 

@@ -1,7 +1,6 @@
 package shutdown
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -11,7 +10,7 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/core/placement"
+	"github.com/raftdv/dv/fabric"
 )
 
 // handOverPoll is the interval at which a leader that shuts down checks on its successor.
@@ -20,7 +19,7 @@ const handOverPoll = 20 * time.Millisecond
 // A PeerMonitor is the part of the transport that knows which peers could lead.
 type PeerMonitor interface {
 	RespondingSince(types.ID) time.Time
-	PeerRank(types.ID) placement.Rank
+	ShutdownSuccessors([]fabric.MemberID, *raft.Status) []fabric.MemberID
 }
 
 // A HandOver transfers the leadership of a member that shuts down.
@@ -31,18 +30,18 @@ type HandOver struct {
 	Self      types.ID
 	Voters    []types.ID
 	Transport PeerMonitor
-	// CaughtUp reports whether a voter's log is close to the leader's.
-	CaughtUp func(types.ID) bool
+	// RaftStatus is the current status of the member's raft node.
+	RaftStatus *raft.Status
 	// Leader and MoveLeader are the server's methods of those names.
 	Leader     func() types.ID
 	MoveLeader func(ctx context.Context, from, to uint64) error
 }
 
-// Run returns nil as soon as another member leads. It tries each voter at most once, and returns an
-// error if ctx is done or too few voters remain to elect a successor.
+// Run returns nil as soon as another member leads. It tries each possible successor at most once, and returns an
+// error if ctx is done or none of them can be elected.
 func (h HandOver) Run(ctx context.Context) error {
-	for _, successor := range h.successors() {
-		if h.canWin(successor) {
+	for _, id := range h.successors() {
+		if successor := types.ID(id); h.canWin(successor) {
 			if err := h.transfer(ctx, successor); err != nil {
 				return err
 			}
@@ -86,26 +85,20 @@ func (h HandOver) transfer(ctx context.Context, successor types.ID) error {
 	}
 }
 
-// successors returns the other voters in the order of their ranks. As in etcd, the oldest connection breaks ties.
-func (h HandOver) successors() []types.ID {
-	voters := slices.DeleteFunc(slices.Clone(h.Voters), func(id types.ID) bool { return id == h.Self })
-
-	// The facts are read once, because they may change during the sort.
-	ranks := make(map[types.ID]placement.Rank)
-	since := make(map[types.ID]time.Time)
-	for _, id := range voters {
-		rank := h.Transport.PeerRank(id)
-		if !h.CaughtUp(id) {
-			rank.Condition = max(rank.Condition, placement.Lagging)
+// successors returns the voters that may take over, the best first. As in etcd, the oldest connection breaks ties.
+func (h HandOver) successors() []fabric.MemberID {
+	// The times are read once, because they may change during the sort.
+	var peers []fabric.MemberID
+	since := make(map[fabric.MemberID]time.Time)
+	for _, id := range h.Voters {
+		if id != h.Self {
+			peers = append(peers, fabric.MemberID(id))
+			since[fabric.MemberID(id)] = h.Transport.RespondingSince(id)
 		}
-		ranks[id] = rank
-		since[id] = h.Transport.RespondingSince(id)
 	}
 
-	slices.SortStableFunc(voters, func(a, b types.ID) int {
-		return cmp.Or(ranks[a].Compare(ranks[b]), since[a].Compare(since[b]))
-	})
-	return voters
+	slices.SortStableFunc(peers, func(a, b fabric.MemberID) int { return since[a].Compare(since[b]) })
+	return h.Transport.ShutdownSuccessors(peers, h.RaftStatus)
 }
 
 // canWin reports whether the successor and a majority of the voters are connected.

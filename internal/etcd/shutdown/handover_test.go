@@ -9,36 +9,24 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/core/placement"
+	"github.com/raftdv/dv/fabric"
 )
 
 // stoppingCluster is a cluster of five as its leader, member 1, sees it. Lower IDs connected earlier.
 type stoppingCluster struct {
-	suspected, stalled types.ID
-	lagging            types.ID
-	distant            []types.ID // the members with a longer election timeout
-	exiting            []types.ID // the members that exit when the first transfer begins
-	winner             types.ID   // the member that is elected in place of the successor, or 0
+	refused []fabric.MemberID // the members that may not take over
+	exiting []types.ID        // the members that exit when the first transfer begins
+	winner  types.ID          // the member that is elected in place of the successor, or 0
 
 	mu     sync.Mutex
 	leader types.ID
 	tried  []types.ID
 }
 
-func (c *stoppingCluster) PeerRank(id types.ID) placement.Rank {
-	rank := placement.Rank{ElectionTimeout: time.Second}
-	if slices.Contains(c.distant, id) {
-		rank.ElectionTimeout = 5 * time.Second
-	}
-
-	switch id {
-	case c.suspected:
-		rank.Condition = placement.Suspected
-	case c.stalled:
-		rank.Condition = placement.Stalled
-	}
-	return rank
+func (c *stoppingCluster) ShutdownSuccessors(peers []fabric.MemberID, _ *raft.Status) []fabric.MemberID {
+	return slices.DeleteFunc(peers, func(id fabric.MemberID) bool { return slices.Contains(c.refused, id) })
 }
 
 func (c *stoppingCluster) RespondingSince(id types.ID) time.Time {
@@ -83,10 +71,8 @@ func TestHandOverWaitsOnlyForSuccessorThatCanWin(t *testing.T) {
 		wantError bool
 	}{
 		"healthy":              {cluster: &stoppingCluster{}, wantTried: ids{2}},
-		"impaired members":     {cluster: &stoppingCluster{suspected: 2, stalled: 3}, wantTried: ids{4}},
-		"longer timeouts":      {cluster: &stoppingCluster{distant: ids{2, 3}}, wantTried: ids{4}},
-		"near member lags":     {cluster: &stoppingCluster{distant: ids{3, 4, 5}, lagging: 2}, wantTried: ids{3}},
-		"near member stalls":   {cluster: &stoppingCluster{distant: ids{3, 4, 5}, stalled: 2}, wantTried: ids{3}},
+		"some are refused":     {cluster: &stoppingCluster{refused: []fabric.MemberID{2, 3}}, wantTried: ids{4}},
+		"all are refused":      {cluster: &stoppingCluster{refused: []fabric.MemberID{2, 3, 4, 5}}, wantError: true},
 		"successor exits":      {cluster: &stoppingCluster{exiting: ids{2}}, wantTried: ids{2, 3}},
 		"majority exits":       {cluster: &stoppingCluster{exiting: ids{2, 4, 5}}, wantTried: ids{2}, wantError: true},
 		"another member leads": {cluster: &stoppingCluster{winner: 5}, wantTried: ids{2}},
@@ -98,7 +84,6 @@ func TestHandOverWaitsOnlyForSuccessorThatCanWin(t *testing.T) {
 				Self:       1,
 				Voters:     ids{5, 4, 3, 2, 1},
 				Transport:  c,
-				CaughtUp:   func(id types.ID) bool { return id != c.lagging },
 				Leader:     c.currentLeader,
 				MoveLeader: c.moveLeader,
 			}

@@ -7,7 +7,6 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/etcd/passwords"
 	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/redirect"
@@ -41,12 +40,11 @@ func (m *Member) HandOver(ctx context.Context, voters func() []types.ID, stock f
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.ReqTimeout())
 	defer cancel()
 
-	raftStatus := m.node.Status()
 	handOver := shutdown.HandOver{
 		Self:       m.server.MemberID(),
 		Voters:     voters(),
 		Transport:  m.transport,
-		CaughtUp:   func(id types.ID) bool { return health.CaughtUp(&raftStatus, uint64(id)) },
+		RaftStatus: new(m.node.Status()),
 		Leader:     m.server.Leader,
 		MoveLeader: m.server.MoveLeader,
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
@@ -14,7 +13,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/raftdv/dv/fabric"
-	coredatacheck "github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/etcd/claim"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 )
@@ -169,9 +167,7 @@ func (m *Member) PermitSuccessor(ctx context.Context, id uint64) error {
 		return nil
 	}
 
-	successor := fabric.MemberID(id)
-	isUnfit := func(p coredatacheck.Peer) bool { return p.ID == successor && p.Unfit }
-	if slices.ContainsFunc(m.transport.DataCheckState().Peers, isUnfit) {
+	if successor := fabric.MemberID(id); !m.transport.OperatorMayChoose(successor) {
 		return status.Errorf(codes.FailedPrecondition, "raftdv: member %s is unfit, because a majority has "+
 			"contradicted its data: choose another leader, or run 'raftdv overrule' if its data is right", successor)
 	}
