@@ -63,8 +63,8 @@ func TestPreferredNodeTakesOverWithoutLosingOrReorderingProposals(t *testing.T) 
 
 func TestLeaderPriorityRequiresPlaceLeaderAndItsRange(t *testing.T) {
 	for want, cfg := range map[string]Config{
-		"no effect without PlaceLeader": {LeaderPriority: 1},
-		"use -100 to 100":               {LeaderPriority: 101, PlaceLeader: true},
+		"no effect without PlaceLeader":                       {LeaderPriority: 1},
+		"LeaderPriority=101 is out of range: use -100 to 100": {LeaderPriority: 101, PlaceLeader: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, cfg)

@@ -20,7 +20,7 @@ func (t *Test) validatePriorities() error {
 			t.formatPriorities(), t.Members))
 	}
 	for _, p := range t.Priorities {
-		errs = append(errs, placement.CheckPriority(p))
+		errs = append(errs, placement.CheckPriority("--priorities", p))
 	}
 	if _, ok := t.ChosenFlags()["dv-leader-priority"]; ok {
 		errs = append(errs, errors.New("--dv-leader-priority conflicts with the members' own priorities: remove it"))

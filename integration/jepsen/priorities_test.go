@@ -29,9 +29,9 @@ func TestPrioritiesReachTheirHostsAndTheCommand(t *testing.T) {
 
 func TestInvalidPrioritiesAreRefused(t *testing.T) {
 	for want, test := range map[string]Test{
-		"more values than the 3 members": {Priorities: []int{1, 2, 3, 4}},
-		"use -100 to 100":                {Priorities: []int{101}},
-		"--dv-leader-priority conflicts": {Priorities: []int{1}, Flags: Flags{"dv-leader-priority": "2"}},
+		"more values than the 3 members":   {Priorities: []int{1, 2, 3, 4}},
+		"--priorities=101 is out of range": {Priorities: []int{101}},
+		"--dv-leader-priority conflicts":   {Priorities: []int{1}, Flags: Flags{"dv-leader-priority": "2"}},
 	} {
 		test.Members = 3
 		if err := test.Validate(); err == nil || !strings.Contains(err.Error(), want) {

@@ -29,7 +29,7 @@ func CheckPriorities(priorities []int, members int) error {
 		return fmt.Errorf("%d priorities for %d members: list one for each member", n, members)
 	}
 	for _, p := range priorities {
-		if err := placement.CheckPriority(p); err != nil {
+		if err := placement.CheckPriority("priority", p); err != nil {
 			return err
 		}
 	}

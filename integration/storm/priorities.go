@@ -20,8 +20,11 @@ func (p *parser) priorities(root *yaml.Node, c *Cell, topology *timeline.Topolog
 
 	p.readEntries(root, "priorities", c, func(group, value string) error {
 		priority, err := strconv.Atoi(canonical(value))
-		if err != nil || priority < placement.MinPriority || priority > placement.MaxPriority {
-			return fmt.Errorf("%q: use an integer from %d to %d", value, placement.MinPriority, placement.MaxPriority)
+		if err != nil {
+			return fmt.Errorf("%q is not an integer", value)
+		}
+		if err := placement.CheckPriority(group, priority); err != nil {
+			return err
 		}
 
 		for name := range strings.SplitSeq(string(topology.Resolve(timeline.Target(group))), "+") {

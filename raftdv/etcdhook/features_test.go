@@ -51,7 +51,8 @@ func TestEmbeddedServerPlacesItsLeaderOnlyOnRequest(t *testing.T) {
 		t.Error(err)
 	}
 	s.LeaderPriority = -101
-	if err := s.Validate(); err == nil || !strings.Contains(err.Error(), "use -100 to 100") {
+	const outOfRange = "dv-leader-priority=-101 is out of range: use -100 to 100"
+	if err := s.Validate(); err == nil || !strings.Contains(err.Error(), outOfRange) {
 		t.Errorf("got %v, want the range of priorities", err)
 	}
 }

@@ -233,11 +233,10 @@ func (s Settings) validSuspectAfter() error {
 }
 
 func (s Settings) validLeaderPriority() error {
-	switch {
-	case s.LeaderPriority < placement.MinPriority || s.LeaderPriority > placement.MaxPriority:
-		return fmt.Errorf("dv-leader-priority=%d is out of range: use %d to %d",
-			s.LeaderPriority, placement.MinPriority, placement.MaxPriority)
-	case s.LeaderPriority != 0 && !s.placeLeader:
+	if err := placement.CheckPriority("dv-leader-priority", s.LeaderPriority); err != nil {
+		return err
+	}
+	if s.LeaderPriority != 0 && !s.placeLeader {
 		return errors.New("dv-leader-priority is set, but this program does not place its leader: " +
 			"drop the setting, or call Settings.PlaceLeader")
 	}

@@ -70,10 +70,11 @@ func ClearlyShorter(d, o time.Duration) bool {
 	return o >= clearFactor*d && o >= d+clearMargin
 }
 
-// CheckPriority returns an error unless p is a valid priority.
-func CheckPriority(p int) error {
+// CheckPriority returns an error unless p is a valid priority. The error names setting, which is the flag or
+// field that holds p.
+func CheckPriority(setting string, p int) error {
 	if p < MinPriority || p > MaxPriority {
-		return fmt.Errorf("the priority %d is out of range: use %d to %d", p, MinPriority, MaxPriority)
+		return fmt.Errorf("%s=%d is out of range: use %d to %d", setting, p, MinPriority, MaxPriority)
 	}
 	return nil
 }
