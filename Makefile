@@ -22,8 +22,10 @@ endif
 OUT = $(abspath $(BIN))
 
 # PATCH copies etcd's server to .build and adds the transport hook. MODFILE links that copy.
-PATCH   := go run ./cmd/etcd-dv-patch -q
-MODFILE := -modfile=.build/go.mod
+# PATCHFLAGS is set only on the command line, to -ignore-pins for an urgent fix of etcd.
+PATCHFLAGS :=
+PATCH      := go run ./cmd/etcd-dv-patch -q $(PATCHFLAGS)
+MODFILE    := -modfile=.build/go.mod
 
 # Tools are pinned in their own modules, which keeps their dependencies out of go.mod.
 GOTESTSUM := go tool -modfile=$(CURDIR)/internal/dev/tools/go.mod gotestsum
@@ -140,7 +142,7 @@ check: ## Run the linters and check compatibility, generated code and repository
 	go vet -tags byzantine ./raftdv/etcdhook/hooks ./internal/transport/auditor
 	for os in $(CROSS); do GOOS=$$os go vet $(PORTABLE); done
 	go generate ./...
-	git diff --exit-code -- '*.pb.go'
+	git diff --exit-code -- '*.pb.go' internal/etcd/patch/etcd.diff
 
 fmt: ## Break the lines over 140 columns in tests and in the laboratory
 	$(LINT) fmt --enable golines $$(git ls-files -co --exclude-standard '*_test.go' 'integration/*.go' ':!*/testdata/*')

@@ -7,9 +7,13 @@
 //	go tool etcd-dv-patch
 //	go build -modfile=.build/go.mod
 //
-// The -diff flag prints every change and its purpose. Other programs that embed the server, such as
-// etcd's own tests, can share the copy: -out writes another module file, and -require and -replace
-// add to it.
+// It follows a replace directive for the server. It fails if etcd has changed a declaration that raftdv
+// replaces or relies on, and prints each such change with the code that it may affect. With -ignore-pins it
+// prints the same, but continues. In a clone of raftdv, -accept-pins records the changes as reviewed.
+//
+// The -diff flag prints every change to the server and its purpose, and -edits writes those to etcd's own
+// files to a file. Other programs that embed the server, such as etcd's own tests, can share the copy: -out
+// writes another module file, and -require and -replace add to it.
 //
 // See docs/library/embedding.md for a complete program.
 package main

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -27,8 +28,10 @@ func (l *list) Set(s string) error {
 // options holds the values of the flags.
 type options struct {
 	patch.Options
-	quiet bool
-	diff  bool
+	quiet      bool
+	diff       bool
+	edits      string
+	acceptPins bool
 }
 
 // flags returns the flags that set o.
@@ -39,6 +42,9 @@ func (o *options) flags() *flag.FlagSet {
 	fs.Var((*list)(&o.Replace), "replace", "additional old=new replacement for the module file; may be repeated")
 	fs.BoolVar(&o.quiet, "q", false, "print nothing unless a copy is made")
 	fs.BoolVar(&o.diff, "diff", false, "print the hooks and the diff between the server and its patched copy")
+	fs.StringVar(&o.edits, "edits", "", "write the hooks and the diff of etcd's own files, without the added ones, to this `file`")
+	fs.BoolVar(&o.IgnorePins, "ignore-pins", false, "only warn if etcd has changed code that raftdv replaces or relies on")
+	fs.BoolVar(&o.acceptPins, "accept-pins", false, "record that code as reviewed, and exit; works only in a clone of raftdv")
 	return fs
 }
 
@@ -64,11 +70,23 @@ func run(ctx context.Context, args []string) error {
 	if err := locate(ctx, &o.Options); err != nil {
 		return err
 	}
+	if o.acceptPins {
+		return patch.AcceptPins(ctx, o.Root)
+	}
+
 	r, err := patch.Generate(ctx, o.Options)
+	if r.Ignored != "" {
+		fmt.Fprintf(os.Stderr, "etcd-dv-patch: warning: %s\nContinuing because of -ignore-pins.\n", r.Ignored)
+	}
 	if err != nil {
 		return err
 	}
 
+	if o.edits != "" {
+		if err := writeEdits(o.edits, r); err != nil {
+			return err
+		}
+	}
 	if o.diff {
 		return patch.WriteDiff(os.Stdout, r.Original, r.ServerDir)
 	}
@@ -77,6 +95,14 @@ func run(ctx context.Context, args []string) error {
 			r.Version, r.ServerDir, r.ModFile)
 	}
 	return nil
+}
+
+func writeEdits(file string, r patch.Result) error {
+	var diff bytes.Buffer
+	if err := patch.WriteEdits(&diff, r.Original, r.ServerDir); err != nil {
+		return err
+	}
+	return os.WriteFile(file, diff.Bytes(), 0o644)
 }
 
 // locate finds the main module and makes o.ModFile absolute.

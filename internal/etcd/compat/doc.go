@@ -5,7 +5,7 @@
 // fallback for peers that no fabric reaches, such as those that run unmodified etcd. Members can
 // therefore be switched one at a time, in either direction.
 //
-// The code that depends on rafthttp's behavior is in this package, so review it when etcd is updated:
+// The code that depends on rafthttp's behavior is in this package, and internal/etcd/patch pins that behavior:
 //
 //   - fallback.go starts rafthttp, and adds and pauses its peers.
 //   - server.go dials and checks peers as rafthttp does.

@@ -19,7 +19,6 @@ import (
 )
 
 const (
-	serverModule = "go.etcd.io/etcd/server/v3"
 	rafthttpPath = serverModule + "/etcdserver/api/rafthttp"
 	// etcd has variables named hooks, so the import has another name.
 	hookImport = `import dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"`
@@ -68,8 +67,8 @@ func patchTree(dir, version string, hooks []hook) error {
 	if faults != nil {
 		return fmt.Errorf(`cannot patch %s@%s, because it differs from the server that the hooks were written for:
   %s
-Build with a supported version (go get %[1]s@v3.7.5), or adapt internal/etcd/patch/hooks*.go to this one`,
-			serverModule, version, strings.Join(faults, "\n  "))
+Build with a supported version (go get %[1]s@%[4]s), or adapt internal/etcd/patch/hooks*.go to this one`,
+			serverModule, version, strings.Join(faults, "\n  "), parseReview(reviewText)[serverModule])
 	}
 
 	for _, f := range files {
@@ -97,16 +96,20 @@ func parseTree(dir string) (files []*sourceFile, err error) {
 			return err
 		}
 
-		f := &sourceFile{name: name}
-		f.text, err = fs.ReadFile(tree, name)
-		if err != nil {
-			return err
-		}
-		f.syntax, err = parser.ParseFile(token.NewFileSet(), name, f.text, parser.SkipObjectResolution)
+		f, err := parseFile(tree, name)
 		files = append(files, f)
 		return err
 	})
 	return files, err
+}
+
+func parseFile(tree fs.FS, name string) (*sourceFile, error) {
+	text, err := fs.ReadFile(tree, name)
+	if err != nil {
+		return nil, err
+	}
+	syntax, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)
+	return &sourceFile{name: name, text: text, syntax: syntax}, err
 }
 
 func (h hook) scope() string { return strings.TrimSuffix(h.pkg+"."+h.in, ".") }

@@ -7,8 +7,9 @@ import (
 	"crypto/sha256"
 	"embed"
 	"encoding/hex"
-	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -35,6 +36,8 @@ type Options struct {
 	Require []string
 	// Replace lists additional old[@v]=new[@v] replacements for ModFile.
 	Replace []string
+	// IgnorePins makes Generate succeed even if pinned declarations differ from those that were reviewed.
+	IgnorePins bool
 }
 
 func (o Options) withDefaults() Options {
@@ -45,15 +48,16 @@ func (o Options) withDefaults() Options {
 
 // A Result describes the output of Generate.
 type Result struct {
-	Version   string // version of the server module
-	Original  string // directory of the server in the module cache
+	Version   string // version of the server module, with the suffix "+local" if a directory replaces it
+	Original  string // directory of the unpatched server
 	ServerDir string // directory of the patched copy
 	ModFile   string // for go build -modfile
 	Fresh     bool   // this call created the copy
+	Ignored   string // report on the pinned declarations that differ, with Options.IgnorePins
 }
 
 // Generate creates the patched server and a module file that uses it. It is idempotent, and several
-// processes may run it concurrently.
+// processes may run it concurrently. If pinned declarations differ or hooks do not match, the error lists them all.
 func Generate(ctx context.Context, o Options) (Result, error) {
 	o = o.withDefaults()
 	if err := os.MkdirAll(o.Dir, 0o755); err != nil {
@@ -67,14 +71,23 @@ func Generate(ctx context.Context, o Options) (Result, error) {
 	defer unlock()
 	removeStale(o.Dir)
 
-	mod, err := download(ctx, o.Root)
+	modules, err := findModules(ctx, o.Root)
 	if err != nil {
 		return Result{}, err
 	}
+	server := modules[serverModule]
+	r := Result{Version: server.Version, Original: server.Dir, ModFile: o.ModFile}
 
-	r := Result{Version: mod.Version, Original: mod.Dir, ModFile: o.ModFile}
-	r.ServerDir, r.Fresh, err = serverCopy(o.Dir, mod)
-	if err != nil {
+	// The pins are checked even if the copy exists, because an earlier run may have ignored them.
+	report, pinsErr := checkPins(ctx, modules)
+	if o.IgnorePins {
+		r.Ignored = report
+	} else if report != "" {
+		pinsErr = errors.New(report + "\n" + pinsRemedy)
+	}
+
+	r.ServerDir, r.Fresh, err = serverCopy(o.Dir, server)
+	if err := errors.Join(pinsErr, err); err != nil {
 		return r, err
 	}
 	return r, writeModFile(ctx, o, r.ServerDir)
@@ -89,33 +102,6 @@ func removeStale(dir string) {
 			os.RemoveAll(s)
 		}
 	}
-}
-
-// A module is the JSON output of go mod download.
-type module struct {
-	Version string
-	Dir     string
-	Sum     string
-	Error   string
-}
-
-// download ensures that the server module required by go.mod is in the module cache, and returns
-// its location.
-func download(ctx context.Context, root string) (module, error) {
-	out, err := toolchain.Go(ctx, root, "mod", "download", "-json", serverModule)
-
-	// If the command fails, the better message is in its output.
-	var m module
-	if jerr := json.Unmarshal(out, &m); jerr != nil && err == nil {
-		err = jerr
-	}
-	if m.Error != "" {
-		err = fmt.Errorf("%s", m.Error)
-	}
-	if err != nil {
-		return m, fmt.Errorf("find %s for %s: %w", serverModule, filepath.Join(root, "go.mod"), err)
-	}
-	return m, nil
 }
 
 // serverCopy returns the directory of the patched copy and whether this call created it. The copy
@@ -150,19 +136,29 @@ func serverCopy(dir string, mod module) (string, bool, error) {
 func copyKey(mod module) (string, error) {
 	h := sha256.New()
 	fmt.Fprintln(h, mod.Version, mod.Sum)
-	err := fs.WalkDir(generator, ".", func(name string, d fs.DirEntry, err error) error {
-		ownTest := strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "_overlay/")
-		if err != nil || d.IsDir() || ownTest {
+	err := hashFiles(h, generator)
+
+	// A directory has no checksum, and can be edited at any time.
+	if err == nil && mod.Sum == "" {
+		err = hashFiles(h, os.DirFS(mod.Dir))
+	}
+	return hex.EncodeToString(h.Sum(nil))[:12], err
+}
+
+// hashFiles writes the regular files of tree to h, except the tests in its root.
+func hashFiles(h io.Writer, tree fs.FS) error {
+	return fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
+		ownTest := strings.HasSuffix(name, "_test.go") && !strings.Contains(name, "/")
+		if err != nil || !d.Type().IsRegular() || ownTest {
 			return err
 		}
-		text, err := generator.ReadFile(name)
+		text, err := fs.ReadFile(tree, name)
 
 		// The name and the length keep text that moves between files from yielding the same key.
 		fmt.Fprintln(h, name, len(text))
 		h.Write(text)
 		return err
 	})
-	return hex.EncodeToString(h.Sum(nil))[:12], err
 }
 
 // writeModFile copies go.mod and go.sum, adds the replacement of the server and the directives in

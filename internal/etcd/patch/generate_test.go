@@ -18,6 +18,15 @@ func root(t *testing.T) string {
 	return dir
 }
 
+func etcdModules(t *testing.T) map[string]module {
+	t.Helper()
+	modules, err := findModules(t.Context(), root(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return modules
+}
+
 func generate(t *testing.T, o Options) Result {
 	t.Helper()
 	r, err := Generate(t.Context(), o)
@@ -109,6 +118,24 @@ func TestCacheKeyOfPatchedServerCoversEveryInput(t *testing.T) {
 		if _, err := generator.ReadFile(f); err != nil {
 			t.Errorf("%s is not part of the key: %v", f, err)
 		}
+	}
+}
+
+func TestCacheKeyOfDirectoryCoversItsFiles(t *testing.T) {
+	local := module{Version: "v1+local", Dir: t.TempDir()}
+	keys := map[string]bool{}
+	for _, text := range []string{"package a", "package b", "package a"} {
+		if err := os.WriteFile(filepath.Join(local.Dir, "fix.go"), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		k, err := copyKey(local)
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys[k] = true
+	}
+	if len(keys) != 2 {
+		t.Errorf("2 different contents have %d distinct keys, want 2", len(keys))
 	}
 }
 

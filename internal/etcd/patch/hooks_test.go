@@ -28,10 +28,7 @@ func read(t *testing.T, elem ...string) string {
 // copyServer returns the directory of the server that go.mod names, and that of a writable copy.
 func copyServer(t *testing.T) (original, dir string) {
 	t.Helper()
-	mod, err := download(t.Context(), root(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	mod := etcdModules(t)[serverModule]
 	dir = t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(mod.Dir)); err != nil {
 		t.Fatal(err)
@@ -65,6 +62,14 @@ func TestDiffShowsHooksAndChanges(t *testing.T) {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the diff lacks %q", want)
 		}
+	}
+
+	var edits strings.Builder
+	if err := WriteEdits(&edits, original, dir); err != nil {
+		t.Fatal(err)
+	}
+	if strings.Contains(edits.String(), "+++ b/etcdserver/dv_") || !strings.Contains(edits.String(), "@@ func NewServer(") {
+		t.Errorf("the edits must omit the added files, and name the edited functions:\n%s", &edits)
 	}
 }
 
@@ -219,22 +224,4 @@ func flattenOff(root ast.Node) (nodes []string) {
 		return true
 	})
 	return nodes
-}
-
-// mvcc.DVNew repeats the statements of mvcc.New, whose result hides the type that it needs.
-func TestConstructorOfStoreIsUnchanged(t *testing.T) {
-	const want = `WatchableKV {
-	s := newWatchableStore(lg, b, le, cfg)
-	s.wg.Add(2)
-	go s.syncWatchersLoop()
-	go s.syncVictimsLoop()
-	return s
-}`
-	mod, err := download(t.Context(), root(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(read(t, mod.Dir, "storage/mvcc/watchable_store.go"), want) {
-		t.Error("mvcc.New has changed: make the same change to DVNew")
-	}
 }

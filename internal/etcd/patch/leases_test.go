@@ -93,10 +93,7 @@ func leaseUsesIn(f *sourceFile, d ast.Decl) (uses []string) {
 }
 
 func TestLeaseBucketIsReadOnlyThroughTheWriteTransaction(t *testing.T) {
-	mod, err := download(t.Context(), root(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	mod := etcdModules(t)[serverModule]
 	if got := leaseUses(t, mod.Dir); !slices.Equal(got, slices.Sorted(slices.Values(reviewedLeaseUses))) {
 		t.Errorf("etcd's uses of the lease bucket differ from reviewedLeaseUses; review them:\n%s", strings.Join(got, "\n"))
 	}

@@ -1,0 +1,56 @@
+package patch
+
+// storagePins cover snapshots, the key index and the WAL.
+var storagePins = []pin{
+	{
+		hooks: "apply-snapshot transport",
+		pkg:   "etcdserver",
+		decls: "EtcdServer.applySnapshot",
+		ours:  "internal/etcd/patch/hooks_storage.go",
+		reason: "The hook recovers the auth store early and advances the applied index. Other code needs bemu to be " +
+			"held while the database is replaced, and all peers to be added again after their removal.",
+	},
+	{
+		hooks:  "apply-snapshot",
+		pkg:    "auth",
+		decls:  "authStore.Recover",
+		ours:   "internal/etcd/patch/hooks_storage.go",
+		reason: "It is called twice for a snapshot, first with bemu held.",
+	},
+	{
+		hooks:  "rebuild-index",
+		pkg:    "storage/mvcc",
+		decls:  "store.restore restoreIntoIndex restoreChunk",
+		ours:   "internal/etcd/patch/_overlay/storage/mvcc/dv_rebuild.go",
+		reason: "dvRebuildIndex replaces the loop that reads the records and builds the index.",
+	},
+	{
+		hooks: "rebuild-index store-index-method",
+		pkg:   "storage/mvcc",
+		decls: "index treeIndex.Revisions treeIndex.CountRevisions treeIndex.unsafeVisit keyIndex.get " +
+			"keyIndex.findGeneration keyIndex.put keyIndex.tombstone",
+		ours:   "internal/etcd/patch/_overlay/storage/mvcc/dv_index.go",
+		reason: "dvIndex replaces the searches, and takes the last change of a key with one generation for a put.",
+	},
+	{
+		hooks:  "recreated-key",
+		pkg:    "storage/mvcc",
+		decls:  "treeIndex.Compact keyIndex.compact keyIndex.doCompact",
+		ours:   "internal/etcd/patch/_overlay/storage/mvcc/dv_recreated.go",
+		reason: "The hook keeps records that this code loses. A fix makes it obsolete.",
+	},
+	{
+		hooks:  "zero-fill",
+		pkg:    "storage/wal",
+		decls:  "WAL.Save WAL.cut WAL.sync newEncoder newFileEncoder encoder.flush",
+		ours:   "internal/etcd/patch/_overlay/storage/wal/dv_zerofill.go",
+		reason: "DVWrapTail replaces the writer of each new encoder, and a segment is cut only once it is full.",
+	},
+	{
+		hooks:  "zero-fill",
+		pkg:    "storage/wal",
+		decls:  "decoder.decodeRecord decoder.isTornEntry",
+		ours:   "internal/etcd/zerofill",
+		reason: "Zeros after the last record mean the end of the log, or a torn write.",
+	},
+}
