@@ -144,6 +144,7 @@ func (r release) testFiles(t *testing.T) {
 	for name, text := range map[string]string{
 		"README.md":                     "./raftdv-lab demo --stay",
 		"THIRD-PARTY/NOTICE":            "modified copy of the etcd server",
+		"THIRD-PARTY/etcd.diff":         "+++ b/etcdserver/server.go",
 		"THIRD-PARTY/go/LICENSE":        "The Go Authors",
 		"THIRD-PARTY/rdma-core/LICENSE": "Redistributions in binary form",
 		"faults/docker.yaml":            "docker",
