@@ -12,7 +12,7 @@ jobs:
   newest-etcd:
     name: newest patch release of etcd
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
@@ -26,6 +26,7 @@ jobs:
       - run: make test PKG=./internal/transport TESTFLAGS=-race
       - run: make test PKG=./raftdv TESTFLAGS=-race
       - run: make test-e2e PKG=./integration/e2e/clients
+      - run: make etcd-suites-smoke
       - name: Fail if go.mod is behind
         run: git diff --exit-code go.mod
 
