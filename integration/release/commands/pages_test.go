@@ -25,6 +25,7 @@ var pages = []string{
 	"ordered/examples/subgroups/README.md",
 	"README.md",
 	"CONTRIBUTING.md",
+	"SECURITY.md",
 	"docs/operators/install.md",
 	"docs/operators/switching.md",
 	"docs/operators/maintenance.md",

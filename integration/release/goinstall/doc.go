@@ -2,5 +2,5 @@
 // contains only tests.
 //
 // It also builds and runs the programs of docs/library/embedding.md and testing.md in modules of their own,
-// and builds the README's example.
+// builds the README's example, and builds etcd-dv with a hotfix of etcd as SECURITY.md describes.
 package goinstall
