@@ -139,6 +139,13 @@ func TestProgramEmbedsEtcdAsDocumented(t *testing.T) {
 		}
 	})
 
+	t.Run("after go mod tidy", func(t *testing.T) {
+		// The module cache may lack what only the tests of dependencies need.
+		must(toolchain.Go(t.Context(), dir, "mod", "tidy", "-e"))(t)
+		must(toolchain.Go(t.Context(), dir, "tool", "etcd-dv-patch"))(t)
+		must(toolchain.Go(t.Context(), dir, "build", "-modfile=.build/go.mod"))(t)
+	})
+
 	t.Run("with a vendor directory", func(t *testing.T) {
 		must(toolchain.Go(t.Context(), dir, "mod", "vendor"))(t)
 		must(toolchain.Go(t.Context(), dir, "tool", "etcd-dv-patch"))(t)
