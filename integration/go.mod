@@ -109,7 +109,7 @@ require (
 )
 
 // The tests module of etcd requires this module, which some module proxies do not have. The packages used here do not import it.
-exclude go.etcd.io/etcd/cache/v3 v3.7.3
+exclude go.etcd.io/etcd/cache/v3 v3.7.5
 
 replace github.com/raftdv/dv => ../
 

@@ -17,9 +17,9 @@
 //
 // Suites that link the server into the test binary are built twice, with the released server and
 // with the one that internal/etcd/patch produces. The other suites are built once, and run against a
-// directory that contains etcd, etcdctl, etcdutl and the previous minor version. Both servers are
-// built from the same dependencies and without paths or VCS information, so the same code yields
-// the same binary in every checkout.
+// directory that contains etcd, etcdctl, etcdutl and the previous minor version. Stock etcd has the
+// libraries of its release. Both servers are built without paths or VCS information, so the same
+// code yields the same binary in every checkout.
 //
 // Each test runs in its own process and, as root or with user namespaces, in its own network
 // namespace. Fixed ports therefore never conflict, no traffic leaves the machine, and tests that
