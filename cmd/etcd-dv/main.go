@@ -6,7 +6,6 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdmain"
 
-	_ "github.com/raftdv/dv/internal/etcd/grpcenv" // for clients that keep a unary call's stream open
 	"github.com/raftdv/dv/internal/etcd/passwords"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )

@@ -6,6 +6,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/version"
+	_ "github.com/raftdv/dv/internal/etcd/grpcenv" // for clients that keep a unary call's stream open
 	"github.com/raftdv/dv/internal/etcd/process"
 	"github.com/raftdv/dv/internal/etcd/retry"
 )
