@@ -25,8 +25,8 @@ func restoreSettings(t *testing.T) {
 	t.Cleanup(func() { process.Configure(before) })
 }
 
-// startEmbedded starts a cluster in this process, whose members use Unix sockets.
-func startEmbedded(t *testing.T, size int) (servers []*etcdserver.EtcdServer) {
+// embeddedConfigs returns the configurations of a cluster whose members use Unix sockets.
+func embeddedConfigs(t *testing.T, size int) (configs []*embed.Config) {
 	t.Chdir(t.TempDir())
 	socket := func(name string, i int) url.URL { return url.URL{Scheme: "unix", Host: fmt.Sprint(name, ":", i)} }
 
@@ -46,7 +46,14 @@ func startEmbedded(t *testing.T, size int) (servers []*etcdserver.EtcdServer) {
 		cfg.ListenClientUrls = []url.URL{socket("client", i)}
 		cfg.AdvertiseClientUrls = cfg.ListenClientUrls
 		cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
+		configs = append(configs, cfg)
+	}
+	return configs
+}
 
+// startEmbedded starts a cluster in this process.
+func startEmbedded(t *testing.T, size int) (servers []*etcdserver.EtcdServer) {
+	for _, cfg := range embeddedConfigs(t, size) {
 		etcd, err := embed.StartEtcd(cfg)
 		if err != nil {
 			t.Fatal(err)
@@ -55,6 +62,16 @@ func startEmbedded(t *testing.T, size int) (servers []*etcdserver.EtcdServer) {
 		servers = append(servers, etcd.Server)
 	}
 	return servers
+}
+
+func TestEmbeddedServerReportsInvalidSettingsInTheEnvironment(t *testing.T) {
+	restoreSettings(t)
+	process.Reset()
+	t.Setenv("ETCD_DV_FABRICS", "bogus")
+
+	if _, err := embed.StartEtcd(embeddedConfigs(t, 1)[0]); err == nil || !strings.Contains(err.Error(), "bogus") {
+		t.Errorf("StartEtcd returned %v, want an error about the fabric", err)
+	}
 }
 
 // TiKV's PD takes the leadership in this way.

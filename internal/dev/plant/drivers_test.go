@@ -755,6 +755,13 @@ var driverBugs = []driverBug{
 		test: "TestConnectedNodeHoldsChangeBehindUnappliedOne",
 	},
 	{
+		name: "ticks bypass the guard",
+		file: "raftdv/etcdhook/hooks/node.go",
+		old:  "n.guard.Tick()",
+		new:  "n.Node.Tick()",
+		test: "TestConnectedNodeDoesNotTickWhileItsVotersAreOutdated",
+	},
+	{
 		name: "the server bypasses the guard",
 		file: "raftdv/etcdhook/hooks/node.go",
 		old:  "(ctx, m, n.guard.Step)",

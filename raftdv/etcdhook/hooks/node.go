@@ -42,6 +42,10 @@ type node struct {
 
 // Connect returns the node that the server must use instead of n. The server calls it before it starts the transport.
 func (m *Member) Connect(n raft.Node) raft.Node {
+	if m.isZero() {
+		return n // The settings are invalid, which the transport is about to report.
+	}
+
 	m.node = &node{
 		Node:        n,
 		tracker:     m.tracker,

@@ -44,6 +44,39 @@ func TestConnectedNodeHoldsChangeBehindUnappliedOne(t *testing.T) {
 	})
 }
 
+// A loneFollower is the raft node of a former leader that seems to be the only voter.
+type loneFollower struct {
+	raft.Node
+	ticks int
+}
+
+func (n *loneFollower) Tick() { n.ticks++ }
+
+func (n *loneFollower) Status() (s raft.Status) {
+	s.Applied = 10
+	s.Config.Voters[0] = map[uint64]struct{}{1: {}}
+	return s
+}
+
+func TestConnectedNodeDoesNotTickWhileItsVotersAreOutdated(t *testing.T) {
+	withRunningServer(t, func(t *testing.T, s *runningServer, m *Member) {
+		follower := &loneFollower{Node: &s.inner}
+		n := m.Connect(follower)
+		n.Tick()
+
+		change := func(index uint64) *raftpb.Entry {
+			return &raftpb.Entry{Type: raftpb.EntryConfChange.Enum(), Index: &index}
+		}
+		changes := []*raftpb.Entry{change(10), change(11)}
+		m.BeginReady(&raft.Ready{Entries: changes, CommittedEntries: changes[:1]})
+		n.Tick()
+
+		if follower.ticks != 1 {
+			t.Errorf("raft has got %d ticks, want only the one before the changes", follower.ticks)
+		}
+	})
+}
+
 func TestConnectedNodePostponesTransferToLaggingSuccessor(t *testing.T) {
 	withRunningServer(t, func(t *testing.T, s *runningServer, _ *Member) {
 		s.inner.followers = map[uint64]tracker.Progress{2: {Match: 1, Next: 10}}
