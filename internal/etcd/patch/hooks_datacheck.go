@@ -12,12 +12,13 @@ var dataCheckHooks = []hook{
 		edit: insertAfter{call: "r.raftStorage.Append", stmt: "r.dv.Stored(&rd)"},
 	},
 	{
-		name:    "store",
-		purpose: "The store keeps a digest of its keys, and checks the records that it reads.",
-		flag:    dataOff,
-		pkg:     "etcdserver",
-		in:      "NewServer",
-		edit:    redirect{call: "mvcc.New", to: "srv.dvNewStore"},
+		name: "store",
+		purpose: "The store serves lagging watchers with its own loops. With the data check, it also keeps a digest " +
+			"of its keys, and checks the records that it reads.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "NewServer",
+		edit: redirect{call: "mvcc.New", to: "srv.dvNewStore"},
 	},
 	{
 		name:    "store-hash-field",
@@ -34,22 +35,6 @@ var dataCheckHooks = []hook{
 		pkg:     "storage/mvcc",
 		in:      "index",
 		edit:    addMethod{signature: "dvTree() *treeIndex"},
-	},
-	{
-		name:    "store-watch-field",
-		purpose: "The goroutine that serves lagging watchers can reach the hashes.",
-		flag:    dataOff,
-		pkg:     "storage/mvcc",
-		in:      "watchableStore",
-		edit:    addField{field: "dvChecked *DVStore"},
-	},
-	{
-		name:    "store-watch",
-		purpose: "The records that lagging watchers get from the database are checked.",
-		flag:    dataOff,
-		pkg:     "storage/mvcc",
-		in:      "watchableStore.syncWatchers",
-		edit:    insertBefore{call: "newWatcherBatch", stmt: "s.dvChecked.checkEvents(evs, curRev)", local: true},
 	},
 	{
 		name:    "applied",
@@ -78,12 +63,13 @@ var dataCheckHooks = []hook{
 		edit:    redirect{call: "txn.Txn", to: "s.dvReadOnlyTxn"},
 	},
 	{
-		name:    "checked-watch",
-		purpose: "A watch ends instead of sending a damaged record, and its stream when the member becomes unfit.",
-		flag:    dataOff,
-		pkg:     "etcdserver/api/v3rpc",
-		in:      "NewWatchServer",
-		edit:    wrapResult{with: "dvWatchServer{WatchServer: %s, member: s.DVMember()}"},
+		name: "checked-watch",
+		purpose: "A watch ends instead of sending a damaged record, and its stream when the member becomes unfit. " +
+			"Even its first events have their previous values, and are fragmented.",
+		flag: modeOff,
+		pkg:  "etcdserver/api/v3rpc",
+		in:   "NewWatchServer",
+		edit: wrapResult{with: "dvWatchServer{watchServer: %s, member: s.DVMember()}"},
 	},
 	{
 		name:    "checked-result",

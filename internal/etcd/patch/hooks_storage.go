@@ -40,6 +40,31 @@ var storageHooks = []hook{
 		},
 	},
 	{
+		name:    "catch-up-field",
+		purpose: "The store can reach the loops that serve lagging watchers.",
+		flag:    modeOff,
+		pkg:     "storage/mvcc",
+		in:      "watchableStore",
+		edit:    addField{field: "dvCatchUp *dvCatchUp"},
+	},
+	{
+		name: "catch-up",
+		purpose: "A watcher is served at once if it starts in the past, its full stream has drained, or a snapshot " +
+			"was applied.",
+		flag:   modeOff,
+		pkg:    "storage/mvcc",
+		places: 3,
+		edit:   insertBefore{call: "s.unsynced.add", stmt: "s.dvCatchUp.wake()", local: true},
+	},
+	{
+		name:    "catch-up-gauge",
+		purpose: "The watchers that a snapshot leaves behind count as slow, because no pass counts them all again.",
+		flag:    modeOff,
+		pkg:     "storage/mvcc",
+		in:      "watchableStore.Restore",
+		edit:    insertBefore{call: "newWatcherGroup", stmt: "slowWatcherGauge.Add(float64(s.synced.size()))", local: true},
+	},
+	{
 		name:    "zero-fill-field",
 		purpose: "The storage holds the state of filling the WAL with zeros.",
 		flag:    "--dv-disable=wal-zero-fill",

@@ -26,13 +26,6 @@ var dataCheckPins = []pin{
 		reason: "expect predicts which records a range reads, and in which order.",
 	},
 	{
-		hooks:  "store-watch",
-		pkg:    "storage/mvcc",
-		decls:  "watchableStore.syncWatchers rangeEvents kvsToEvents",
-		ours:   "internal/etcd/patch/_overlay/storage/mvcc/dv_watch.go",
-		reason: "Events from the database are checked after their transaction has ended.",
-	},
-	{
 		hooks: "checked-range checked-txn",
 		pkg:   "etcdserver/txn",
 		decls: "Range Txn applyCompare",

@@ -1,6 +1,6 @@
 package patch
 
-// storagePins cover snapshots, the key index and the WAL.
+// storagePins cover snapshots, the key index, lagging watchers and the WAL.
 var storagePins = []pin{
 	{
 		hooks: "apply-snapshot transport",
@@ -38,6 +38,38 @@ var storagePins = []pin{
 		decls:  "treeIndex.Compact keyIndex.compact keyIndex.doCompact",
 		ours:   "internal/etcd/patch/_overlay/storage/mvcc/dv_recreated.go",
 		reason: "The hook keeps records that this code loses. A fix makes it obsolete.",
+	},
+	{
+		hooks: "store catch-up",
+		pkg:   "storage/mvcc",
+		decls: "watchableStore watchableStore.syncWatchersLoop watchableStore.syncWatchers watcherGroup.choose " +
+			"watcherGroup.chooseAll rangeEvents kvsToEvents newWatcherBatch eventBatch.add",
+		ours:   "internal/etcd/patch/_overlay/storage/mvcc/dv_pass.go",
+		reason: "dvCatchUp replaces the loop, dvPass its passes, and dvHistoryScan their reads.",
+	},
+	{
+		hooks: "catch-up catch-up-gauge",
+		pkg:   "storage/mvcc",
+		decls: "watcher watchableStore.watch watchableStore.cancelWatcher watchableStore.moveVictims " +
+			"watchableStore.Restore store.Restore store.Compact",
+		ours: "internal/etcd/patch/_overlay/storage/mvcc/dv_pass.go",
+		reason: "Between a pass's locks, nothing else changes an unsynced watcher, except to remove it. Restore " +
+			"replaces the database under both of the store's locks, and a compaction begins under the inner one.",
+	},
+	{
+		hooks:  "catch-up",
+		pkg:    "storage/backend",
+		decls:  "backend.ConcurrentReadTx baseReadTx.UnsafeRange",
+		ours:   "internal/etcd/patch/_overlay/storage/mvcc/dv_history.go",
+		reason: "A range of a snapshot lists all records in order, and then at most repeats the last ones.",
+	},
+	{
+		hooks: "checked-watch",
+		pkg:   "etcdserver/api/v3rpc",
+		decls: "serverWatchStream.recvLoop serverWatchStream.sendLoop sendFragments",
+		ours:  "internal/etcd/patch/_overlay/etcdserver/api/v3rpc/dv_watch.go",
+		reason: "Each request to create a watch is answered once and in order, before the watch's events. " +
+			"addPrevious repeats etcd's lookup.",
 	},
 	{
 		hooks:  "zero-fill",

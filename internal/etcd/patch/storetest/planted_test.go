@@ -25,6 +25,10 @@ func TestComparisonWithEtcdsStoreDetectsPlantedBugs(t *testing.T) {
 		random  = "TestRandomRequestsGiveTheResultsOfEtcdsStore"
 		long    = "TestLongHistoryGivesTheResultsOfEtcdsStore"
 		unusual = "TestUnusualRecordsAreIndexedAsByEtcd"
+		watches = "TestRandomWatchesGetTheEventsOfEtcdsStore"
+		racing  = "TestWatchersMissNothingWhileTheStoreIsWrittenAndCompacted"
+		paused  = "TestNothingWaitsForTheScanOfAHistory"
+		stalled = "TestStalledClientIsServedAtEtcdsPace"
 	)
 	for name, bug := range map[string]struct{ test, file, old, new string }{
 		"a deleted key keeps its lease":   {random, "dv_rebuild.go", "delete(s.leases, string(kv.Key))", ""},
@@ -37,6 +41,18 @@ func TestComparisonWithEtcdsStoreDetectsPlantedBugs(t *testing.T) {
 		"a deleted key is listed":         {random, "dv_index.go", "len(ki.generations) == 1 && ", ""},
 		"a later change is listed":        {random, "dv_index.go", " && ki.modified.Main <= at", ""},
 		"a long range has no end":         {random, "dv_index.go", "stop = ki\n", ""},
+
+		"a full batch skips the rest":     {watches, "dv_pass.go", "w.minRev = batch.moreRev", "_ = batch"},
+		"a full stream loses a batch":     {watches, "dv_pass.go", "victims[w] = batch", "victims[w] = &eventBatch{}"},
+		"a compaction is overlooked":      {watches, "dv_pass.go", "w.minRev < p.compactMainRev", "w.minRev < p.compactMainRev-1"},
+		"a watcher gets earlier events":   {watches, "dv_history.go", "event.Kv.ModRevision < s.from[w]", "false"},
+		"a late watcher is never reached": {watches, "dv_history.go", "s.from[s.waiting[0]] < end", "s.from[s.waiting[0]] == s.next"},
+		"committed records are repeated":  {stalled, "dv_history.go", "range dvCountUnique(revisions)", "range revisions"},
+		"a watcher is synced too early":   {racing, "dv_pass.go", "if w.minRev > p.currentRev {", "if true {"},
+		"recent revisions have a gap":     {paused, "dv_pass.go", " || scan.next < p.compactMainRev", ""},
+		"a canceled watcher is served":    {paused, "dv_pass.go", "!lags || w.minRev != from", "!lags && w.minRev != from"},
+		"a watcher is served twice":       {paused, "dv_pass.go", "!lags || w.minRev != from", "!lags || from < 0"},
+		"a slow client is hurried":        {stalled, "dv_pass.go", "len(w.ch) > 0 || compacted", "compacted"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := plant.Edit{File: filepath.Join(strings.TrimSpace(string(dir)), bug.file), Old: bug.old, New: bug.new}

@@ -64,6 +64,7 @@ type subject struct {
 	backend backend.Backend
 	lessor  attachments
 	checked *mvcc.DVStore // nil for the other kinds
+	scans   *scanSpy      // the same as backend
 }
 
 func (s *subject) Restoring()               {}
@@ -71,7 +72,8 @@ func (s *subject) Restored(backend.Backend) {}
 func (s *subject) ComparedDamage()          {}
 
 func (s *subject) open() {
-	s.backend = openBackend(s.path)
+	s.scans = &scanSpy{Backend: openBackend(s.path)}
+	s.backend = s.scans
 	s.lessor.leases = map[string]lease.LeaseID{}
 
 	// etcd would exit if its index had a record that the database lacks.
@@ -228,7 +230,8 @@ func (c *comparison) rebuild(what string, rebuild func(*subject) error) {
 			c.t.Fatalf("%s: the digest has changed", what)
 		}
 
-		lines := []string{fmt.Sprintf("revision %d, %v keys, error %v", s.Rev(), c.keysGauge(), err)}
+		keys := c.gauge("etcd_debugging_mvcc_keys_total")
+		lines := []string{fmt.Sprintf("revision %d, %v keys, error %v", s.Rev(), keys, err)}
 		for _, key := range slices.Sorted(maps.Keys(s.lessor.leases)) {
 			lines = append(lines, fmt.Sprintf("lease %d for %q", s.lessor.leases[key], key))
 		}
@@ -260,14 +263,14 @@ func (c *comparison) restartDuringCompaction() {
 	})
 }
 
-func (c *comparison) keysGauge() float64 {
+func (c *comparison) gauge(name string) float64 {
 	families, err := prometheus.DefaultGatherer.Gather()
 	for _, f := range families {
-		if f.GetName() == "etcd_debugging_mvcc_keys_total" {
+		if f.GetName() == name {
 			return f.GetMetric()[0].GetGauge().GetValue()
 		}
 	}
-	c.t.Fatalf("found no metric for the number of keys; error: %v", err)
+	c.t.Fatalf("found no metric %s; error: %v", name, err)
 	return 0
 }
 

@@ -60,7 +60,6 @@ func DVNew(lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg StoreConfig, 
 		damage:         dvDamage{added: make(chan struct{}, 1)},
 		buffers:        make(dvBuffers, dvMaxBuffers),
 	}
-	s.dvChecked = s
 	s.recomputeDigest()
 
 	// Every transaction must begin in one of the methods below.
@@ -70,10 +69,7 @@ func DVNew(lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg StoreConfig, 
 		le.SetRangeDeleter(func() lease.TxnDelete { return s.Write(traceutil.Get(context.Background())) })
 	}
 
-	// New starts the same goroutines.
-	s.wg.Add(2)
-	go s.syncWatchersLoop()
-	go s.syncVictimsLoop()
+	s.dvStart(s)
 	return s
 }
 

@@ -20,5 +20,7 @@ var (
 // DVNewUnchecked is like New, with the hooks that do not belong to the data check.
 func DVNewUnchecked(lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg StoreConfig) WatchableKV {
 	dvEnabled.Store(true)
-	return New(lg, b, le, cfg)
+	s := newWatchableStore(lg, b, le, cfg)
+	s.dvStart(nil)
+	return s
 }

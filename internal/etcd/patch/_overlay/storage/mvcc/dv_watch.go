@@ -52,8 +52,9 @@ func (s *DVStore) HistoryHasDamage(key, end []byte, from int64) bool {
 	})
 }
 
-// checkEvents checks the keys' latest records among the events that etcd has just read from the database,
-// for watchers that catch up to the revision current. s is nil if the data check is off.
+// checkEvents checks the keys' latest records among the events that have just been read from the database,
+// for watchers that catch up to the revision current. s is nil if the data check is off. The caller must keep
+// compactions and Restore from beginning.
 func (s *DVStore) checkEvents(events []*mvccpb.Event, current int64) {
 	if s == nil {
 		return

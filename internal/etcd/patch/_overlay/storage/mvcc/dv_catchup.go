@@ -1,0 +1,85 @@
+package mvcc
+
+import "time"
+
+// dvMinPoll is how soon a loop first looks again at watchers whose clients have not yet taken their last response.
+// The interval doubles up to watchResyncPeriod.
+const dvMinPoll = time.Millisecond
+
+// A dvCatchUp serves the watchers that lag behind the store, in place of syncWatchersLoop. See
+// docs/design/etcd-patch.md#lagging-watchers.
+//
+// It has one loop for the watchers that lack at most one batch of revisions, and one for the others, so that a lock
+// does not wait for the scan of a long history.
+type dvCatchUp struct {
+	*watchableStore
+	checked *DVStore // nil without the data check
+
+	near chan struct{} // wakes the loop for the former
+	far  chan struct{} // wakes the loop for the latter
+}
+
+// dvStart starts the goroutines that New would start.
+func (s *watchableStore) dvStart(checked *DVStore) {
+	c := &dvCatchUp{watchableStore: s, checked: checked, near: make(chan struct{}, 1), far: make(chan struct{}, 1)}
+	s.dvCatchUp = c
+
+	s.wg.Go(func() { c.run(c.near) })
+	s.wg.Go(func() { c.run(c.far) })
+	s.wg.Add(1)
+	go s.syncVictimsLoop()
+}
+
+// wake announces a lagging watcher. c is nil in a store that New has created.
+func (c *dvCatchUp) wake() {
+	if c == nil {
+		return
+	}
+
+	for _, loop := range []chan struct{}{c.near, c.far} {
+		select {
+		case loop <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// run is the loop that the given channel wakes.
+func (c *dvCatchUp) run(woken chan struct{}) {
+	var due time.Time // when every watcher has its next turn
+	for poll := dvMinPoll; ; {
+		p := dvPass{dvCatchUp: c, distant: woken == c.far, everyone: !time.Now().Before(due)}
+		p.run()
+
+		// As in etcd, the turn continues while watchers had to be left out and their number falls.
+		if p.everyone && p.found && !(p.leftOut && p.laggingAfter < p.laggingBefore) {
+			due = time.Now().Add(watchResyncPeriod)
+		}
+		if p.served && p.laggingAfter > 0 {
+			c.wake() // The next pass may belong to either loop.
+		}
+
+		// As in etcd, other work gets as much time as the pass has taken.
+		if p.laggingBefore > 0 {
+			time.Sleep(min(p.worked, watchResyncPeriod))
+		}
+
+		var again <-chan time.Time
+		if p.laggingAfter > 0 {
+			wait := poll
+			if untilDue := time.Until(due); untilDue > 0 {
+				wait = min(wait, untilDue)
+			}
+			again = time.After(wait)
+		}
+
+		select {
+		case <-woken:
+			poll = dvMinPoll
+		case <-again:
+			poll = min(2*poll, watchResyncPeriod)
+		case <-c.stopc:
+			return
+		}
+	}
+}

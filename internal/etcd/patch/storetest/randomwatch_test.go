@@ -1,0 +1,193 @@
+//go:build patched
+
+package storetest
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
+)
+
+const slowWatchers = "etcd_debugging_mvcc_slow_watcher_total"
+
+// forWatchSeeds runs a test for several seeds. Most have limits so low that batches and streams overflow. Virtual
+// time would make etcd's loop panic, and would keep writes from overlapping with passes.
+func forWatchSeeds(t *testing.T, test func(*comparison)) {
+	for seed := range sweep.Size[uint64](4, 200) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			lower(t, &resyncPeriod, time.Millisecond)
+			if seed%4 != 3 {
+				lower(t, &batchRevisions, 3+int(seed%7))
+				lower(t, &watchersPerPass, 4)
+				lower(t, &streamCapacity, 2)
+			}
+			test(newComparison(t, seed, 12, checked, unchecked))
+		})
+	}
+}
+
+// change makes a transaction with a few puts and deletions, and returns its events.
+func (c *comparison) change(s *subject, random *rand.Rand, operations int) (events []*mvccpb.Event) {
+	txn := s.Write(noTrace())
+	for range operations {
+		if random.IntN(4) == 0 {
+			txn.DeleteRange(c.key(random), nil)
+		} else {
+			txn.Put(c.key(random), fmt.Append(nil, random.IntN(100)), lease.NoLease)
+		}
+	}
+	changes := txn.Changes()
+	txn.End() // This gives the deletions their revision.
+
+	for _, kv := range changes {
+		e := &mvccpb.Event{Kv: kv}
+		if kv.CreateRevision == 0 {
+			e.Type = mvccpb.Event_DELETE
+		}
+		events = append(events, e)
+	}
+	return events
+}
+
+// span returns one key, all from a key on, or those with a prefix.
+func (c *comparison) span(random *rand.Rand) (key, end []byte) {
+	key = c.key(random)
+	return key, [][]byte{nil, allKeys, {key[0] + 1}}[random.IntN(3)]
+}
+
+// watchRandomly starts watches between writes and snapshots, with a client that reads now and then, and describes what
+// they get. Some start before the last compaction.
+func (c *comparison) watchRandomly(s *subject, random *rand.Rand) (lines []string) {
+	slow := c.gauge(slowWatchers)
+	client := s.connect(c.t)
+	defer client.Close()
+
+	for range 150 {
+		switch n := random.IntN(100); {
+		case n < 10:
+			var filters []mvcc.FilterFunc
+			if n == 0 {
+				filters = append(filters, func(e *mvccpb.Event) bool { return e.Type == mvccpb.Event_PUT })
+			}
+			first := max(s.FirstRev(), 2)
+			from := []int64{0, first - 1, first, first + random.Int64N(s.Rev()-first+2), s.Rev() + 1}[random.IntN(5)]
+			key, end := c.span(random)
+			client.watch(key, end, from, filters...)
+		case n < 12:
+			lines = append(lines, fmt.Sprint(s.restore()))
+		case n < 25:
+			client.receive(0)
+		case n < 30:
+			if id := random.IntN(10); id < len(client.watches) {
+				client.RequestProgress(mvcc.WatchID(id))
+			}
+		case n < 35:
+			s.Commit()
+		default:
+			c.change(s, random, 1+random.IntN(3))
+		}
+	}
+	s.Put([]byte("last"), nil, lease.NoLease)
+	client.catchUp()
+
+	for _, w := range client.watches {
+		lines = append(lines, fmt.Sprintf("watcher %d, compacted at %d", w.id, w.compacted))
+		lines = append(lines, describe(w.events)...)
+	}
+	if s.kind != stock && c.gauge(slowWatchers) != slow {
+		lines = append(lines, fmt.Sprint(c.gauge(slowWatchers)-slow, " slow watchers"))
+	}
+	if s.checked != nil && s.checked.Damaged() {
+		lines = append(lines, "a damaged record")
+	}
+	return append(lines, fmt.Sprint("progress up to ", client.progress))
+}
+
+func TestRandomWatchesGetTheEventsOfEtcdsStore(t *testing.T) {
+	forWatchSeeds(t, func(c *comparison) {
+		c.all("write", func(s *subject, _ *rand.Rand) []string {
+			return []string{fmt.Sprint(s.Put([]byte("first"), nil, lease.NoLease))}
+		})
+
+		// Each round ends with a single put. etcd's compaction at another revision could lose a recreated key.
+		var ends []int64
+		for round := range 6 {
+			c.all("watch", c.watchRandomly)
+			ends = append(ends, c.subjects[0].Rev())
+			if round >= 3 {
+				c.all("compact", func(s *subject, _ *rand.Rand) []string { return []string{fmt.Sprint(s.compact(ends[round-3]))} })
+			}
+		}
+	})
+}
+
+// Which watchers a compaction ends depends on the scheduler, so the events are compared with those of the writes.
+func TestWatchersMissNothingWhileTheStoreIsWrittenAndCompacted(t *testing.T) {
+	forWatchSeeds(t, func(c *comparison) {
+		s := c.subjects[1]
+		var history []*mvccpb.Event
+		var writer sync.WaitGroup
+		started := make(chan struct{}) // Ten writes follow each new watch.
+		writes := rand.New(rand.NewPCG(c.random.Uint64(), 0))
+		writer.Go(func() {
+			for i := range 1500 {
+				if i%10 == 0 {
+					<-started
+				}
+
+				// A compaction removes all but the last change of a key in its revision, so each has only one.
+				history = append(history, c.change(s, writes, 1)...)
+				if i%100 == 99 {
+					s.Compact(noTrace(), s.Rev()-writes.Int64N(60))
+				}
+			}
+		})
+
+		type request struct {
+			key, end []byte
+			from     int64
+		}
+		var requests []request
+		client := s.connect(c.t)
+		defer client.Close()
+		for range 150 {
+			r := request{from: max(1, s.Rev()-c.random.Int64N(50))}
+			r.key, r.end = c.span(c.random)
+			requests = append(requests, r)
+			client.RequestProgress(client.watch(r.key, r.end, r.from).id)
+			started <- struct{}{}
+			for client.receive(0) {
+			}
+		}
+		writer.Wait()
+		client.catchUp()
+
+		for i, r := range requests {
+			due := slices.DeleteFunc(slices.Clone(history), func(e *mvccpb.Event) bool {
+				order := bytes.Compare(e.Kv.Key, r.key)
+				inRange := r.end != nil && order > 0 && (len(r.end) == 0 || bytes.Compare(e.Kv.Key, r.end) < 0)
+				return e.Kv.ModRevision < r.from || (order != 0 && !inRange)
+			})
+			w := client.watches[i]
+			if w.compacted != 0 {
+				due = due[:min(len(due), len(w.events))]
+			}
+			if got, want := describe(w.events), describe(due); !slices.Equal(got, want) {
+				c.t.Fatalf("the watch %+v got\n%q\nwant\n%q", r, got, want)
+			}
+		}
+		if s.checked.Damaged() {
+			c.t.Error("a record counts as damaged")
+		}
+	})
+}
