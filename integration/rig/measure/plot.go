@@ -297,9 +297,13 @@ func SavePlots(dir string, results []Result) (names []string, err error) {
 func plotOf(m Metric, results []Result) []byte {
 	var all BarGroup
 	var of Result
+	var baselines []string
 	for _, r := range results {
 		if i, ok := r.Ratio[m.Name]; ok {
 			all.Bars, of = append(all.Bars, Bar{r.Name, 0, i}), r
+			if !slices.Contains(baselines, r.Systems[1]) {
+				baselines = append(baselines, r.Systems[1])
+			}
 		}
 	}
 	better := "higher is better"
@@ -307,6 +311,7 @@ func plotOf(m Metric, results []Result) []byte {
 		better = "lower is better"
 	}
 	label := fmt.Sprintf("ratio, median of %d pairs with its confidence interval; %s", of.Pairs, better)
-	return Bars(fmt.Sprintf("%s, %s ÷ %s", m.Title, of.Systems[0], of.Systems[1]), "raftdv "+of.Version+"; "+of.Machine,
+	title := fmt.Sprintf("%s, %s ÷ %s", m.Title, of.Systems[0], strings.Join(baselines, " or "))
+	return Bars(title, "raftdv "+of.Version+"; "+of.Machine,
 		Axis{Label: label, Mark: 1, MarkText: "equal"}, []BarGroup{all})
 }

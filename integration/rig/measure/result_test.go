@@ -226,6 +226,16 @@ func checkPlot(svg, table string, want int) error {
 	return nil
 }
 
+func TestPlotNamesEveryBaseline(t *testing.T) {
+	results := someResults()
+	results[1].Systems[1] = "tuned"
+
+	const want = "dv ÷ stock or tuned"
+	if svg := string(plotOf(someMetrics[0], results)); !strings.Contains(svg, want) {
+		t.Errorf("the plot does not contain %q:\n%s", want, svg)
+	}
+}
+
 // Each metric with ratios must have a plot that matches the table. As a negative control, checkPlot
 // must reject corrupted plots.
 func TestPlotsMatchTable(t *testing.T) {
