@@ -28,8 +28,8 @@ type plan struct {
 	name    string // The default is the name of the first case.
 	cluster clusterSpec
 	systems []string // The default is bothSystems.
-	// baseline is the system with which the others are compared. The default is Stock.
-	baseline string
+	// baselines lists the systems with which the others are compared. The default is Stock.
+	baselines []string
 	// rounds is the number of clusters of each system. All cases are measured on each of them.
 	rounds   int
 	schedule schedule
@@ -48,6 +48,13 @@ func (p plan) systemNames() []string {
 		return bothSystems
 	}
 	return p.systems
+}
+
+func (p plan) baselineNames() []string {
+	if p.baselines == nil {
+		return []string{Stock}
+	}
+	return p.baselines
 }
 
 // A schedule says how the clusters of a round share the machine.

@@ -71,8 +71,8 @@ func describeNumbers(metrics []measure.Metric, n measure.Numbers) string {
 	return strings.Join(values, ", ")
 }
 
-// results compares each of the plan's other systems with its baseline. It returns nil if nothing has
-// been measured.
+// results compares each of the plan's other systems with each of its baselines. It returns nil if
+// nothing has been measured.
 func (c *comparison) results(p plan) (results []measure.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,21 +80,33 @@ func (c *comparison) results(p plan) (results []measure.Result) {
 		return nil
 	}
 
-	baseline := cmp.Or(p.baseline, Stock)
-	base := &measure.System{Name: baseline, Pairs: c.numbers[baseline]}
+	baselines := p.baselineNames()
 	for _, system := range p.systemNames() {
-		if system == baseline {
+		if slices.Contains(baselines, system) {
 			continue
 		}
 
-		r := measure.Result{
-			Bench:   c.bench.name,
-			Name:    c.name,
-			Setting: maps.Clone(c.setting),
-			Fabrics: c.fabrics[system],
+		for i, baseline := range baselines {
+			r := c.result(system, baseline)
+			if i > 0 {
+				r.Name += ", against " + baseline
+			}
+			results = append(results, r)
 		}
-		r.Compare(c.bench.metrics, &measure.System{Name: c.label(system), Pairs: c.numbers[system]}, base)
-		results = append(results, r)
 	}
 	return results
+}
+
+// result compares a system with a baseline. The caller must hold c.mu.
+func (c *comparison) result(system, baseline string) measure.Result {
+	r := measure.Result{
+		Bench:   c.bench.name,
+		Name:    c.name,
+		Setting: maps.Clone(c.setting),
+		Fabrics: c.fabrics[system],
+	}
+	ours := &measure.System{Name: c.label(system), Pairs: c.numbers[system]}
+	base := &measure.System{Name: baseline, Pairs: c.numbers[baseline]}
+	r.Compare(c.bench.metrics, ours, base)
+	return r
 }

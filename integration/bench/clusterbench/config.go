@@ -21,6 +21,8 @@ import (
 const (
 	Stock = "stock"
 	DV    = "dv"
+	// stockSplit is stock etcd with --listen-client-http-urls, which gives gRPC a server of its own.
+	stockSplit = "stock-split"
 	// withDirect and withOrder are etcd-dv with these values of --dv-delivery.
 	withDirect = "direct"
 	withOrder  = "ordered"
@@ -34,6 +36,9 @@ var etcdArgs = []string{"--max-wals=2", "--max-snapshots=2"}
 
 // bothSystems lists the systems that a benchmark compares by default.
 var bothSystems = []string{Stock, DV}
+
+// isStock reports whether the named system runs Programs.Stock.
+func isStock(system string) bool { return system == Stock || system == stockSplit }
 
 const (
 	// memoryDir is the standard tmpfs mount on Linux.
@@ -104,7 +109,7 @@ func (p *Programs) servers(system string, spec clusterSpec) (own, other site.Ser
 	stock := site.Server{Path: p.Stock, Stock: true, Args: slices.Concat(common, p.StockArgs)}
 	dv := site.Server{Path: p.DV, Args: slices.Concat(spec.args, p.DVArgs), HostArgs: site.PriorityArgs(spec.priorities)}
 	switch system {
-	case Stock:
+	case Stock, stockSplit:
 		return stock, dv
 	case withDirect, withOrder:
 		dv.Args = append(dv.Args, "--dv-delivery="+system)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/storm/presets"
@@ -181,15 +182,13 @@ func (v *verdict) hasEnoughTurns(least int) bool {
 }
 
 func (v *verdict) checkCost() {
-	if !v.hasEnoughTurns(minCostTurns) {
+	// A variant or a second baseline changes the name, and has no goals.
+	rows, _ := selectByName(CostRows(), []string{v.Name})
+	if len(rows) == 0 || !v.hasEnoughTurns(minCostTurns) {
 		return
 	}
 
-	for _, row := range CostRows() {
-		if row.Name == v.Name {
-			v.checkCostRatio(row.Metric, row.Limit)
-		}
-	}
+	v.checkCostRatio(rows[0].Metric, rows[0].Limit)
 	v.checkCostRatio(costMemory, maxCostMemory)
 	v.atMost("terms", 0)
 	v.atMost("route_changes", 0)
@@ -201,7 +200,7 @@ func (v *verdict) checkCostRatio(metric string, limit float64) {
 	want := "at most"
 	reaches := ratio.Lo <= limit
 	isClose := ratio.Median <= limit*(1+maxCostDoubt)
-	if metric == opsPerSecond {
+	if strings.HasSuffix(metric, "_per_s") {
 		want = "at least"
 		reaches = ratio.Hi >= limit
 		isClose = ratio.Median >= limit*(1-maxCostDoubt)

@@ -38,7 +38,7 @@ type CostRow struct {
 	// Name selects the row in CostConfig.Rows, and What describes it.
 	Name string
 	What string
-	// Limit bounds the ratio of Metric to that of stock etcd.
+	// Limit bounds the ratio of Metric to that of stock etcd. It is 0 if the row is outside the budget.
 	Metric string
 	Limit  float64
 
@@ -48,7 +48,16 @@ type CostRow struct {
 
 func (r CostRow) String() string { return r.Name }
 
-// CostRows returns all rows in the order in which they run.
+// AllCostRows returns CostRows, followed by the rows that have no limit and run only on request.
+func AllCostRows() []CostRow {
+	return append(CostRows(), CostRow{
+		Name: "txns", What: "64 clients update 2.5 KiB as Kubernetes does, watched at each member",
+		group: smallValues, Metric: costCPU,
+		load: costLoad{requests: 5000, clients: 64, valueSize: updateBytes, updates: true},
+	})
+}
+
+// CostRows returns the rows of the budget, in the order in which they run.
 func CostRows() []CostRow {
 	puts := costLoad{requests: 6000, clients: 64, valueSize: putBytes}
 	return []CostRow{
@@ -103,8 +112,12 @@ func CostRows() []CostRow {
 type CostConfig struct {
 	// Programs.TLS and Programs.PeerTLS are implied.
 	Programs
-	// Rows names elements of CostRows. If it is empty, all are measured.
+	CostVariant
+	// Rows names elements of AllCostRows. If it is empty, those of CostRows are measured.
 	Rows []string
+	// SplitBaseline adds a second baseline, stock etcd with --listen-client-http-urls, and thus a second
+	// result for each row. It does not apply to the row in which both systems have that flag.
+	SplitBaseline bool
 	// Pairs is the number of clusters of each system for each row. The leader and the memory layout are
 	// fixed for the life of a cluster, so a single pair understates the variance.
 	Pairs int
@@ -113,7 +126,17 @@ type CostConfig struct {
 }
 
 // DefaultCost returns the default configuration of RunCost.
-func DefaultCost() CostConfig { return CostConfig{Pairs: 3, Turns: 3} }
+func DefaultCost() CostConfig {
+	return CostConfig{CostVariant: CostVariant{Members: minMembers}, Pairs: 3, Turns: 3}
+}
+
+// rows returns the selected rows, and an error for each unknown name.
+func (c CostConfig) rows() ([]CostRow, []error) {
+	if len(c.Rows) == 0 {
+		return CostRows(), nil
+	}
+	return selectByName(AllCostRows(), c.Rows)
+}
 
 // Validate reports all errors in the configuration.
 func (c CostConfig) Validate() error {
@@ -121,8 +144,9 @@ func (c CostConfig) Validate() error {
 	errs.AddIf(!inMemory(c.dir()), "the data directories would not be on a tmpfs: pass one with --dir")
 	checkPairs(&errs, c.Pairs)
 	checkTurns(&errs, c.Turns)
+	c.CostVariant.check(&errs)
 
-	_, unknown := selectByName(CostRows(), c.Rows)
+	_, unknown := c.rows()
 	return errors.Join(append(errs, unknown...)...)
 }
 
@@ -159,17 +183,34 @@ func RunCost(ctx context.Context, cfg CostConfig, report func(measure.Result)) e
 
 // plan returns the plan for the selected rows of a group.
 func (c CostConfig) plan(group costGroup) plan {
-	p := plan{name: string(group), cluster: costCluster(), rounds: c.Pairs, schedule: sideBySide}
-	p.cluster.splitHTTP = group == splitPorts
+	if group == largeValues {
+		c.ValueSize = 0
+	}
 
-	rows, _ := selectByName(CostRows(), c.Rows)
+	p := plan{name: string(group), cluster: c.cluster(), rounds: c.Pairs, schedule: sideBySide}
+	p.cluster.splitHTTP = group == splitPorts
+	if c.SplitBaseline && group != splitPorts {
+		// In this order, each turn of etcd-dv is next to those with which it is compared.
+		p.systems = []string{Stock, DV, stockSplit}
+		p.baselines = []string{Stock, stockSplit}
+	}
+
+	setting := map[string]any{
+		"pairs":      c.Pairs,
+		"turns":      c.Turns,
+		"members":    c.Members,
+		"keys":       c.Keys,
+		"value_size": c.ValueSize,
+		"tokens":     c.Tokens,
+	}
+	rows, _ := c.rows()
 	for _, row := range rows {
 		if row.group != group {
 			continue
 		}
 		p.cases = append(p.cases, benchCase{
-			name:    row.Name,
-			setting: map[string]any{"pairs": c.Pairs, "turns": c.Turns},
+			name:    c.caseName(row),
+			setting: setting,
 			measure: func(ctx context.Context, r round) error { return c.measure(ctx, r, row) },
 		})
 	}
@@ -186,15 +227,24 @@ func costCluster() clusterSpec {
 	}
 }
 
-// measure records every turn of both clusters.
+// measure records every turn of all clusters.
 func (c CostConfig) measure(ctx context.Context, r round, row CostRow) error {
 	if row.Metric == costIdleCPU {
 		return measureIdle(ctx, r, c.Turns)
 	}
 
+	loads := map[*system]costLoad{}
+	for _, s := range r.systems {
+		l := c.adapt(row.load)
+		if err := l.createObjects(ctx, s); err != nil {
+			return fmt.Errorf("%v: create the objects in the %s cluster: %w", row, s.name, err)
+		}
+		loads[s] = l
+	}
+
 	turn := func(ctx context.Context, s *system) (measure.Numbers, error) {
-		resting := r.systems[1-slices.Index(r.systems, s)]
-		return row.load.turn(ctx, s, resting)
+		resting := slices.DeleteFunc(slices.Clone(r.systems), func(other *system) bool { return other == s })
+		return loads[s].turn(ctx, s, resting...)
 	}
 	if err := inTurns(c.Turns, turn)(ctx, r); err != nil {
 		return fmt.Errorf("%v: %w", row, err)

@@ -31,6 +31,10 @@ const (
 	bytesPerClient = 40_000
 	// turnTimeout bounds a turn, which usually takes a second.
 	turnTimeout = 2 * time.Minute
+	// updateBytes is the size of a typical object of Kubernetes.
+	updateBytes = 2560
+	// costPrefix is the prefix of the keys that a costLoad puts.
+	costPrefix = load.Prefix + "cost/"
 )
 
 // errWrongWork is returned if a cluster has done more or less than a load has asked of it.
@@ -44,9 +48,26 @@ type costLoad struct {
 	rate     float64 // requests per second, or 0 for as many as possible
 
 	reads     bool // the requests are linearizable reads instead of puts
+	updates   bool // the requests are guarded transactions instead of puts, and watchers get previous values
 	valueSize int
 	watchers  int
 	keySuffix string // selects other keys than those of a load that has failed
+
+	objects *objectStore // set by createObjects
+}
+
+// createObjects writes the objects that a load of updates needs, and ties the load to their cluster. It does
+// nothing for other loads.
+func (l *costLoad) createObjects(ctx context.Context, s *system) error {
+	if !l.updates {
+		return nil
+	}
+	l.objects = newObjectStore(s.ledger, storedObjects)
+
+	first := *l
+	first.requests = storedObjects
+	_, err := first.send(ctx, s)
+	return err
 }
 
 // fillForCost warms up a new cluster, and gives its background tasks some keys to work on.
@@ -63,8 +84,8 @@ func fillForCost(ctx context.Context, s *system) error {
 	return err
 }
 
-// turn measures the load once on s, while the other cluster of the pair rests.
-func (l costLoad) turn(ctx context.Context, s, resting *system) (measure.Numbers, error) {
+// turn measures the load once on s, while the other clusters of the round rest.
+func (l costLoad) turn(ctx context.Context, s *system, resting ...*system) (measure.Numbers, error) {
 	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
 	defer cancel()
 
@@ -72,14 +93,12 @@ func (l costLoad) turn(ctx context.Context, s, resting *system) (measure.Numbers
 	if err != nil {
 		return nil, err
 	}
-	watchers := s.watch(ctx, l.watchers)
+	watchers := l.watch(ctx, s)
 
-	var rest window
-	sending, err := s.meter(func() (_ measure.Values, err error) {
-		rest, err = resting.meter(func() (measure.Values, error) { return l.send(ctx, s) })
-		return rest.latencies, err
-	})
-	if err != nil {
+	restBefore, beforeErr := cpuSecondsOf(resting)
+	sending, err := s.meter(func() (measure.Values, error) { return l.send(ctx, s) })
+	restAfter, afterErr := cpuSecondsOf(resting)
+	if err := errors.Join(beforeErr, err, afterErr); err != nil {
 		return nil, err
 	}
 
@@ -99,19 +118,27 @@ func (l costLoad) turn(ctx context.Context, s, resting *system) (measure.Numbers
 	}
 	if l.rate == 0 {
 		// A system must gain neither from deferring its work, nor from slowing its rival down while it rests.
-		correction := (deferred.cpuSeconds - rest.cpuSeconds) / float64(runtime.GOMAXPROCS(0))
+		correction := (deferred.cpuSeconds - (restAfter - restBefore)) / float64(runtime.GOMAXPROCS(0))
 		n[opsPerSecond] = float64(l.requests) / (sending.length.Seconds() + correction)
 	}
 	return n, s.noteChanges(ctx, n)
 }
 
+// cpuSecondsOf returns the CPU time that the members of the clusters have used so far.
+func cpuSecondsOf(systems []*system) (seconds float64, err error) {
+	for _, s := range systems {
+		u, err := s.usage()
+		if err != nil {
+			return 0, err
+		}
+		seconds += u.cpuSeconds
+	}
+	return seconds, nil
+}
+
 // send sends the requests and returns their latencies. It fails unless all of them succeed.
 func (l costLoad) send(ctx context.Context, s *system) (measure.Values, error) {
-	var members []*clientv3.Client
-	for _, m := range s.cluster.Members() {
-		members = append(members, s.client(m))
-	}
-	return l.sendThrough(ctx, members, s.ledger)
+	return l.sendThrough(ctx, s.clients(), s.ledger)
 }
 
 // sendThrough is like send, given a connection to each member.
@@ -129,11 +156,14 @@ func (l costLoad) sendThrough(
 		if l.reads {
 			return readExisting(ctx, cli)
 		}
+		if l.updates {
+			return l.objects.write(ctx, cli, l.valueSize)
+		}
 
 		// The ledger needs one writer for each key, and numbers that increase.
 		number := written + uint64(i)
 		keys := uint64(bytesPerClient/l.valueSize + 1)
-		key := fmt.Sprintf("%scost/%d/%d%s", load.Prefix, client, number%keys, l.keySuffix)
+		key := fmt.Sprintf("%s%d/%d%s", costPrefix, client, number%keys, l.keySuffix)
 		_, err := writes.Put(ctx, cli, key, number)
 		return err
 	}
@@ -153,7 +183,7 @@ func (l costLoad) sendThrough(
 	return latencies, err
 }
 
-// awaitEffects checks that every member and every watcher has exactly one revision after first for each put.
+// awaitEffects checks that every member and every watcher has exactly one revision after first for each write.
 func (l costLoad) awaitEffects(ctx context.Context, s *system, first int64, watchers []clientv3.WatchChan) error {
 	want := first
 	if !l.reads {
@@ -168,35 +198,23 @@ func (l costLoad) awaitEffects(ctx context.Context, s *system, first int64, watc
 		return fmt.Errorf("%w: the revision is %d, want %d", errWrongWork, got, want)
 	}
 
+	events := eventRange{first: first + 1, last: want, withPrevious: l.updates}
 	for _, watcher := range watchers {
-		if err := awaitEvents(watcher, first+1, want); err != nil {
+		if err := events.await(watcher); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// awaitEvents checks that a watcher receives the revisions from next to last in order.
-func awaitEvents(watcher clientv3.WatchChan, next, last int64) error {
-	for response := range watcher {
-		for _, event := range response.Events {
-			if event.Kv.ModRevision != next {
-				return fmt.Errorf("%w: a watcher got revision %d, want %d", errWrongWork, event.Kv.ModRevision, next)
-			}
-			next++
-		}
-		if next > last {
-			return nil
-		}
+// watch creates the load's watchers of all keys, which are spread over the members. The clients buffer the events.
+func (l costLoad) watch(ctx context.Context, s *system) []clientv3.WatchChan {
+	options := []clientv3.OpOption{clientv3.WithPrefix()}
+	if l.updates {
+		options = append(options, clientv3.WithPrevKV())
 	}
-	return fmt.Errorf("%w: a watch ended before revision %d", errWrongWork, next)
-}
-
-// watch creates n watchers of all keys, which are spread over the members. The clients buffer the events.
-func (s *system) watch(ctx context.Context, n int) []clientv3.WatchChan {
-	members := s.cluster.Members()
-	return task.Map(n, func(i int) clientv3.WatchChan {
-		return s.client(members[i%len(members)]).Watch(ctx, load.Prefix, clientv3.WithPrefix())
+	return task.Map(l.watchers, func(i int) clientv3.WatchChan {
+		return s.atAny(i).Watch(ctx, load.Prefix, options...)
 	})
 }
 

@@ -19,7 +19,10 @@ import (
 func costConfig(t *testing.T) CostConfig {
 	testenv.Require(t, testenv.Bridges()...)
 
-	cfg := CostConfig{Programs: programs(t), Pairs: 1, Turns: 1}
+	cfg := DefaultCost()
+	cfg.Programs = programs(t)
+	cfg.Pairs = 1
+	cfg.Turns = 1
 	cfg.Dir = "" // The default is a tmpfs.
 	return cfg
 }
@@ -51,6 +54,53 @@ func TestCostMeasuresEveryRow(t *testing.T) {
 		if r.Name != row.Name || !measured || r.Fabrics == rafthttp {
 			t.Errorf("unexpected result of %v: %+v", row, r)
 		}
+	}
+}
+
+func TestCostMeasuresTransactionsAgainstBothBaselines(t *testing.T) {
+	cfg := costConfig(t)
+	cfg.Rows = []string{"txns"}
+	cfg.SplitBaseline = true
+
+	got := results(t, RunCost, cfg)
+	if len(got) != 2 {
+		t.Fatalf("got %d results, want 2", len(got))
+	}
+	for i, baseline := range []string{Stock, stockSplit} {
+		if r := got[i]; r.Systems != [2]string{DV, baseline} || r.Ratio[costCPU].Median <= 0 {
+			t.Errorf("unexpected result against %s: %+v", baseline, r)
+		}
+	}
+}
+
+func TestCostVariantShapesCluster(t *testing.T) {
+	cfg := costConfig(t)
+	cfg.CostVariant = CostVariant{Members: 5, Keys: 1000, ValueSize: 10 << 10, Tokens: true}
+	s, err := openSystem(t.Context(), DV, cfg.withMutualTLS(), cfg.cluster())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+
+	if got := len(s.cluster.Members()); got != cfg.Members {
+		t.Errorf("the cluster has %d members, want %d", got, cfg.Members)
+	}
+	cli := s.client(s.leader)
+	if err := checkCount(t.Context(), cli, storePrefix, cfg.Keys); err != nil {
+		t.Error(err)
+	}
+	if resp, err := cli.Get(t.Context(), existingKey); err != nil || len(resp.Kvs[0].Value) != cfg.ValueSize {
+		t.Errorf("the value that is read does not have %d bytes (error %v)", cfg.ValueSize, err)
+	}
+
+	s.cluster.SetAuthToken("")
+	anonymous, err := s.leader.Client()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer anonymous.Close()
+	if err := readExisting(t.Context(), anonymous); err == nil {
+		t.Error("a read without a token succeeded")
 	}
 }
 

@@ -4,12 +4,11 @@ package clusterbench
 
 import (
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
-
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/measure"
 )
@@ -66,25 +65,53 @@ func TestCostHoldsOnlyIfEnoughTurnsReachTheLimit(t *testing.T) {
 	}
 }
 
-func TestCostRejectsWatcherWithMissingOrRepeatedEvents(t *testing.T) {
-	for _, revisions := range [][]int64{{1, 3}, {1, 2}, {1, 1, 2, 3}} {
-		var response clientv3.WatchResponse
-		for _, revision := range revisions {
-			response.Events = append(response.Events, &clientv3.Event{Kv: &mvccpb.KeyValue{ModRevision: revision}})
+func TestCostHasNoGoalsBeyondItsBudget(t *testing.T) {
+	for _, name := range []string{"txns", "reads, 5 members", "reads, against " + stockSplit} {
+		if err := Check(costResult(name, costMemory, []float64{2})); err != nil {
+			t.Errorf("%s: Check() = %v, want nil", name, err)
 		}
-		watcher := make(chan clientv3.WatchResponse, 1)
-		watcher <- response
-		close(watcher)
+	}
+}
 
-		if err := awaitEvents(watcher, 1, 3); !errors.Is(err, errWrongWork) {
-			t.Errorf("awaitEvents(%v) = %v, want errWrongWork", revisions, err)
+func TestCostComparesWithBothBaselines(t *testing.T) {
+	cfg := DefaultCost()
+	cfg.CostVariant = CostVariant{Members: 5, Keys: 300, ValueSize: 1024, Tokens: true}
+	cfg.Rows = []string{"txns"}
+	cfg.SplitBaseline = true
+	p := cfg.plan(smallValues)
+
+	b := benchmark{name: "cost", metrics: CostMetrics}
+	c := b.newComparison(p.cases[0])
+	for name, cpu := range map[string]float64{Stock: 400, DV: 200, stockSplit: 250} {
+		c.add(name, "", measure.Numbers{costCPU: cpu})
+	}
+
+	got := map[string]float64{}
+	for _, r := range c.results(p) {
+		got[r.Name] = r.Ratio[costCPU].Median
+	}
+	const name = "txns, 5 members, 300 keys, values of 1024 bytes, tokens"
+	if want := map[string]float64{name: 0.5, name + ", against stock-split": 0.8}; !maps.Equal(got, want) {
+		t.Errorf("the ratios are %v, want %v", got, want)
+	}
+}
+
+func TestOnlySecondBaselineHasSeparateHTTPPort(t *testing.T) {
+	for name, want := range map[string]string{Stock: "etcd false", DV: "etcd-dv false", stockSplit: "etcd true"} {
+		s := system{name: name, spec: costCluster()}
+		cfg, err := s.describe(Programs{Stock: "etcd", DV: "etcd-dv"})
+		if got := fmt.Sprintf("%s %v", cfg.Server.Path, cfg.Cluster.SplitHTTP); err != nil || got != want {
+			t.Errorf("%s: the binary and SplitHTTP are %q (error %v), want %q", name, got, err, want)
 		}
 	}
 }
 
 func TestCostConfigReportsAllErrors(t *testing.T) {
-	err := CostConfig{Programs: Programs{Dir: "/proc"}, Rows: []string{"scans"}}.Validate()
-	for _, want := range []string{"stock etcd: ", "etcd-dv: ", "tmpfs", "0 pairs", "0 turns", `"scans" is unknown`} {
+	variant := CostVariant{Keys: -1, ValueSize: 1 << 20}
+	err := CostConfig{Programs: Programs{Dir: "/proc"}, CostVariant: variant, Rows: []string{"scans"}}.Validate()
+	for _, want := range []string{
+		"stock etcd: ", "etcd-dv: ", "tmpfs", "0 pairs", "0 turns", `"scans" is unknown`, "0 members", "-1 keys", "1048576 bytes",
+	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in the error, got %v", want, err)
 		}

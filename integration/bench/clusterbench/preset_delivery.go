@@ -171,12 +171,12 @@ func moveFollowerAway(_ context.Context, s *system) error {
 
 func (c deliveryCase) loadPlan() plan {
 	p := plan{
-		name:     c.String(),
-		cluster:  c.cluster(),
-		systems:  deliveryModes,
-		baseline: withDirect,
-		rounds:   c.Pairs,
-		schedule: sideBySide,
+		name:      c.String(),
+		cluster:   c.cluster(),
+		systems:   deliveryModes,
+		baselines: []string{withDirect},
+		rounds:    c.Pairs,
+		schedule:  sideBySide,
 	}
 	p.cluster.countPackets = true
 
@@ -236,7 +236,7 @@ func (c deliveryCase) failoverPlan(fault string) plan {
 
 	p := cfg.plan(fault, c.members, 1)
 	p.systems = deliveryModes
-	p.baseline = withDirect
+	p.baselines = []string{withDirect}
 	p.cluster.disk = &slowdisk.Model{Kind: slowdisk.Sync, Delay: deliverySync}
 	p.cases[0].name = fmt.Sprintf("%v, %s", c, fault)
 	p.cases[0].setting["network"] = c.network

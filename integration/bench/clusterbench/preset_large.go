@@ -297,12 +297,6 @@ func (t *largeTurn) timed(operation func() error) error {
 func (t *largeTurn) atLeader() *clientv3.Client   { return t.client(t.leader) }
 func (t *largeTurn) atFollower() *clientv3.Client { return t.client(t.followers()[0]) }
 
-// atAny returns the client of a member, so that consecutive values of i are spread over all members.
-func (t *largeTurn) atAny(i int) *clientv3.Client {
-	members := t.cluster.Members()
-	return t.client(members[i%len(members)])
-}
-
 // wantCount returns an error that wraps errWrongWork unless got equals want.
 func wantCount(what string, got, want int) error {
 	if got != want {

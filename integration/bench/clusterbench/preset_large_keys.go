@@ -67,7 +67,7 @@ func (t *largeTurn) fillStore(ctx context.Context) error {
 }
 
 // putObjects writes keys in transactions, through all members.
-func (t *largeTurn) putObjects(ctx context.Context, keys []string) error {
+func (s *system) putObjects(ctx context.Context, keys []string) error {
 	txns := slices.Collect(slices.Chunk(keys, txnOps))
 	return shareWork(txnClients, len(txns), func(i, _ int) error {
 		var puts []clientv3.Op
@@ -75,7 +75,7 @@ func (t *largeTurn) putObjects(ctx context.Context, keys []string) error {
 			puts = append(puts, clientv3.OpPut(key, objectValue(key)))
 		}
 		return task.Retry(ctx, retryPause, func() error {
-			_, err := t.atAny(i).Txn(ctx).Then(puts...).Commit()
+			_, err := s.atAny(i).Txn(ctx).Then(puts...).Commit()
 			return err
 		})
 	})

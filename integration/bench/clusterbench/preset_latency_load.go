@@ -246,13 +246,7 @@ func (a *apiServers) send(requests []apiRequest) error {
 	}
 	running.Wait()
 
-	// A wrong answer must not be hidden by an earlier timeout, which an election would excuse.
-	for _, err := range errs {
-		if isWrongAnswer(err) {
-			return err
-		}
-	}
-	if err := cmp.Or(errs...); err != nil {
+	if err := firstFault(errs); err != nil {
 		return err
 	}
 	return a.awaitEvents()

@@ -1,9 +1,11 @@
 package clusterbench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -107,7 +109,17 @@ func (s *system) inOneTerm(ctx context.Context, pids []int, turn func() error) (
 
 // isWrongAnswer reports whether err shows a violation of consistency, which no election can excuse.
 func isWrongAnswer(err error) bool {
-	return errors.Is(err, errStaleRead) || errors.Is(err, ledger.ErrLost)
+	wrong := []error{errStaleRead, ledger.ErrLost, errWrongEvent}
+	return slices.ContainsFunc(wrong, func(target error) bool { return errors.Is(err, target) })
+}
+
+// firstFault returns the first wrong answer among errs, or else the first error. A wrong answer must not be
+// hidden by an earlier timeout, which an election would excuse.
+func firstFault(errs []error) error {
+	if i := slices.IndexFunc(errs, isWrongAnswer); i >= 0 {
+		return errs[i]
+	}
+	return cmp.Or(errs...)
 }
 
 // retryUntilStable runs a measurement, and repeats it up to limit times if it fails with

@@ -202,7 +202,7 @@ func (s *system) awaitFabrics(ctx context.Context) (fabrics []string) {
 	if s.hasSidecars || len(s.cluster.Members()) == 1 {
 		return nil
 	}
-	if s.name == Stock {
+	if isStock(s.name) {
 		// The baseline may be etcd-dv too, and must then get the same time.
 		if states, _ := s.cluster.Members()[0].States(ctx); len(states) == 0 {
 			return nil

@@ -89,7 +89,7 @@ func (s *system) String() string { return s.name }
 
 // openSystem starts a cluster of the named system, and waits until it is stable.
 func openSystem(ctx context.Context, name string, p Programs, spec clusterSpec) (*system, error) {
-	s := &system{name: name, spec: spec, hasSidecars: name != Stock && p.Sidecar != "", ledger: ledger.New(load.Prefix)}
+	s := &system{name: name, spec: spec, hasSidecars: !isStock(name) && p.Sidecar != "", ledger: ledger.New(load.Prefix)}
 	s.inject = s.injectNow
 	cfg, err := s.describe(p)
 	if err != nil {
@@ -113,8 +113,9 @@ func openSystem(ctx context.Context, name string, p Programs, spec clusterSpec) 
 
 // describe returns the description of the system's site, and creates the directory for its logs.
 func (s *system) describe(p Programs) (site.Config, error) {
+	splitHTTP := s.spec.splitHTTP || s.name == stockSplit
 	cfg := site.Config{
-		Cluster:   cluster.Config{Size: s.spec.members, TLS: p.TLS, PeerTLS: p.PeerTLS, SplitHTTP: s.spec.splitHTTP},
+		Cluster:   cluster.Config{Size: s.spec.members, TLS: p.TLS, PeerTLS: p.PeerTLS, SplitHTTP: splitHTTP},
 		TempDir:   p.dir(),
 		Needs:     s.spec.needs,
 		RTT:       s.spec.rtt,
@@ -187,6 +188,20 @@ func (s *system) close() error {
 
 // client returns a client that uses only the given member.
 func (s *system) client(m *cluster.Member) *clientv3.Client { return s.site.Hosts[s.index(m)].Client() }
+
+// clients returns the client of each member.
+func (s *system) clients() (all []*clientv3.Client) {
+	for _, m := range s.cluster.Members() {
+		all = append(all, s.client(m))
+	}
+	return all
+}
+
+// atAny returns the client of a member, so that consecutive values of i are spread over all members.
+func (s *system) atAny(i int) *clientv3.Client {
+	members := s.cluster.Members()
+	return s.client(members[i%len(members)])
+}
 
 // others returns all members except the given one.
 func (s *system) others(but *cluster.Member) []*cluster.Member {
