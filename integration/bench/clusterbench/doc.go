@@ -17,6 +17,7 @@
 // These use neither runner:
 //
 //   - [RunLarge] times single operations that are large or rare, such as a restart with a million keys.
+//   - [RunWatch] measures the waits of watches that are behind, and of locks.
 //   - [RunTrial] plays the timeline of a scenario on a single real cluster.
 //   - An [ExistingBenchmark] measures a cluster that is already running.
 //

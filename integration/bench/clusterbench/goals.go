@@ -95,6 +95,15 @@ func LargeLimit(row string) float64 {
 	return 1.1
 }
 
+// watchGoals holds the bounds on the ratios to stock etcd, by row of RunWatch: lower bounds for rates, and upper
+// bounds for times. They apply on a tmpfs, because slow syncs add the same wait to both systems.
+var watchGoals = map[string]measure.Numbers{
+	rowPast:      {firstEvent: 0.1},
+	rowLock:      {handoversPerSecond: 3},
+	rowReplay:    {eventsPerSecond: 5, slowestPut: 1},
+	rowQuietKeys: {slowestPut: 1},
+}
+
 // ErrMissed is returned when a goal is missed.
 var ErrMissed = errors.New("performance goal missed")
 
@@ -128,6 +137,8 @@ func Check(r measure.Result) error {
 		v.atLeast("reach_percent", r.Base["reach_percent"]-slack)
 	case "quiet":
 		v.checkQuiet()
+	case "watch":
+		v.checkWatch()
 	}
 	return errors.Join(v.missed...)
 }
@@ -335,6 +346,18 @@ func (v *verdict) checkLatency() {
 		} else if ratio.Median > goals[metric] {
 			v.missRatio(metric, "at most", goals[metric])
 		}
+	}
+}
+
+func (v *verdict) checkWatch() {
+	row, _ := v.Setting["row"].(string)
+	goals := watchGoals[row]
+	if v.Setting["disk"] != DiskTmpfs || goals == nil || !v.hasEnoughTurns(minLargeTurns) {
+		return
+	}
+
+	for _, metric := range slices.Sorted(maps.Keys(goals)) {
+		v.checkCostRatio(metric, goals[metric])
 	}
 }
 

@@ -109,7 +109,7 @@ func (s *system) inOneTerm(ctx context.Context, pids []int, turn func() error) (
 
 // isWrongAnswer reports whether err shows a violation of consistency, which no election can excuse.
 func isWrongAnswer(err error) bool {
-	wrong := []error{errStaleRead, ledger.ErrLost, errWrongEvent}
+	wrong := []error{errStaleRead, ledger.ErrLost, errWrongEvent, errTwoHolders}
 	return slices.ContainsFunc(wrong, func(target error) bool { return errors.Is(err, target) })
 }
 
