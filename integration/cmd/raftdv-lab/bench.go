@@ -40,6 +40,7 @@ printed otherwise. See docs/operators/performance.md for the method and its limi
 		newBenchRaftCmd(),
 		newBenchCostCmd(),
 		newBenchLargeCmd(),
+		newBenchWatchCmd(),
 		newBenchDiskCmd(),
 		newBenchLatencyCmd(),
 		newBenchDeliveryCmd(),

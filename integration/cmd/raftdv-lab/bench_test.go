@@ -150,7 +150,7 @@ func TestBenchHelpMatchesGoldenFile(t *testing.T) {
 	var all strings.Builder
 	for _, name := range []string{
 		"", "transport", "raft", "cost", "latency", "failover", "quiet", "attack", "partition", "links", "groups",
-		"ordered", "large",
+		"ordered", "large", "watch",
 	} {
 		out, _, err := runBench(t, strings.Fields(name+" --help")...)
 		if err != nil {
@@ -237,7 +237,7 @@ func undocumentedFields(text string) (faults []string) {
 	}
 	for _, m := range slices.Concat(bench.TransportMetrics, bench.RaftMetrics, clusterbench.CostMetrics,
 		clusterbench.DiskMetrics, clusterbench.LatencyMetrics, clusterbench.FailoverMetrics, clusterbench.QuietMetrics,
-		clusterbench.AttackMetrics, clusterbench.LargeMetrics,
+		clusterbench.AttackMetrics, clusterbench.LargeMetrics, clusterbench.WatchMetrics,
 		clusterbench.PartitionMetrics, clusterbench.LinkMetrics) {
 		names = append(names, m.Name)
 	}

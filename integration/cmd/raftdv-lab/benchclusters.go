@@ -26,7 +26,7 @@ func newBenchCostCmd() *cobra.Command {
 	cfg := clusterbench.DefaultCost()
 	var list strings.Builder
 	var names []string
-	for _, row := range clusterbench.CostRows() {
+	for _, row := range clusterbench.AllCostRows() {
 		fmt.Fprintf(&list, "  %-12s %s\n", row.Name, row.What)
 		names = append(names, row.Name)
 	}
@@ -41,8 +41,14 @@ member and watcher must get every put; otherwise the exit code is 1.
 
 Rows:
 ` + list.String() + `
-This benchmark needs root, an idle machine and 8 GB of memory. More turns need more memory,
-whereas more pairs do not. Without root, it is reported as skipped.
+The row txns runs only if --rows names it. With --split-baseline, a third cluster takes
+turns too: stock etcd with --listen-client-http-urls. Each row except puts-split then has a
+second result, "against stock-split". --assert checks neither that result, nor txns, nor
+any row that --members, --keys, --value-size or --tokens has changed.
+
+This benchmark needs root, an idle machine and 8 GB of memory. More turns, more clusters and
+larger values need more memory, whereas more pairs do not. Without root, it is reported as
+skipped.
 
 With --endpoints, it measures a running cluster instead, in six turns by default and without
 root. The default rows are puts-light, reads-light, reads and puts, which write about 20 MB.
@@ -51,11 +57,17 @@ also select the large values, which write up to 42 MB in each turn. CPU time com
 /metrics at the endpoints, and includes the work for other clients. Elections are counted,
 and a turn in which one makes a request fail is repeated.`,
 		Example: `  raftdv-lab bench cost --assert # about five minutes
-  raftdv-lab bench cost --rows=puts,puts-1m --dv-flags=--dv-fabrics=stream`,
+  raftdv-lab bench cost --rows=puts,puts-1m --dv-flags=--dv-fabrics=stream
+  raftdv-lab bench cost --rows=puts,txns,reads --split-baseline --pairs=4 --keys=300000`,
 	}
 
 	f := cmd.Flags()
-	f.StringSliceVar(&cfg.Rows, "rows", nil, "comma-separated rows to measure (default all)")
+	f.StringSliceVar(&cfg.Rows, "rows", nil, "comma-separated rows to measure (default: all but txns)")
+	f.BoolVar(&cfg.SplitBaseline, "split-baseline", false, "also compare with stock etcd that has --listen-client-http-urls")
+	f.IntVar(&cfg.Members, "members", cfg.Members, "cluster size")
+	f.IntVar(&cfg.Keys, "keys", 0, "number of further keys to store before measuring")
+	f.IntVar(&cfg.ValueSize, "value-size", 0, "size in bytes of all values, except in puts-100k and puts-1m (default: that of the row)")
+	f.BoolVar(&cfg.Tokens, "tokens", false, "enable authentication, and send the token of a password with each request")
 	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of clusters of each system")
 	f.IntVar(&cfg.Turns, "turns", cfg.Turns, "number of measurements of each cluster in each row")
 	cli.Complete(cmd, "rows", names...)

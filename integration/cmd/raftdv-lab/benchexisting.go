@@ -24,7 +24,10 @@ var benchConflicts = []conflict{
 		flags:  "stock dv dv-flags stock-flags peer-tls dir logs members rtt sidecar",
 		remedy: "the cluster determines that, so omit it",
 	},
-	{flags: "assert pairs together writers request idle", remedy: "it needs clusters that the tool starts, so omit it"},
+	{
+		flags:  "assert pairs together writers request idle split-baseline keys value-size tokens",
+		remedy: "it needs clusters that the tool starts, so omit it",
+	},
 	{flags: "json csv svg", remedy: "write JSON with --save, and pass two such files to bench compare"},
 }
 

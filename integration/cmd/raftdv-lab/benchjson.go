@@ -30,6 +30,9 @@ the CPU time of all members per operation. The benchmarks also have these result
   "idle_cpu_percent" and "rss_mib".
 - large: the operation's "duration_ms", and for a burst the slowest small put
   ("small_put_ms") and the puts that "failed".
+- watch: the time from the start of a watch to its first event ("first_event_ms"), a lock's
+  "handovers_per_s", the replayed "events_per_s", the "slowest_put_ms" while watches catch
+  up, and the time from the last response of a burst to its last event ("last_event_ms").
 - latency: the medians of writes, their watch events and reads ("write_p50_ms",
   "event_p50_ms", "read_p50_ms"), "write_p99_ms", and the CPU time of all members per write
   ("write_cpu_us").
