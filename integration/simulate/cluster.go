@@ -307,6 +307,7 @@ func (c *cluster) run() {
 	c.clients.stop()
 	c.awaitExpelled()
 	c.net.Advance(settle)
+	c.awaitMove()
 	c.checks.end()
 	c.exercised()
 }

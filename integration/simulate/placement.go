@@ -96,6 +96,16 @@ func (n *node) requestTransfer(to *member, byOperator bool) {
 	n.settle()
 }
 
+// awaitMove gives a transfer for placement that has just begun its election timeout. A healthy cluster can begin one
+// at any time, and has no leader for a moment.
+func (c *cluster) awaitMove() {
+	if begun := c.checks.moveBound.begun; len(begun) > 0 {
+		if left := begun[len(begun)-1] + c.cfg.electionTimeout() - c.net.Now(); left > 0 {
+			c.net.Advance(left)
+		}
+	}
+}
+
 // moved records that the node's engine has begun a transfer for placement.
 func (n *node) moved(m *engine.Move) {
 	n.c.trace("%s (priority %d, %v from a majority) hands over to %s (priority %d, %v)",
