@@ -3,8 +3,9 @@
 package main
 
 import (
+	"bytes"
 	"context"
-	"strings"
+	"runtime"
 	"sync"
 	"testing"
 
@@ -88,30 +89,52 @@ func (c pausingContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-func slowWatchers(t *testing.T) float64 {
+func gauge(t *testing.T, name string) float64 {
 	families, err := prometheus.DefaultGatherer.Gather()
 	for _, f := range families {
-		if f.GetName() == "etcd_debugging_mvcc_slow_watcher_total" {
+		if f.GetName() == name {
 			return f.GetMetric()[0].GetGauge().GetValue()
 		}
 	}
-	t.Fatalf("found no metric for slow watchers; error: %v", err)
+	t.Fatalf("found no metric %s; error: %v", name, err)
 	return 0
+}
+
+func put(t *testing.T, s *etcdserver.EtcdServer, key string, size int) (revision int64) {
+	r, err := s.Put(t.Context(), &pb.PutRequest{Key: []byte(key), Value: make([]byte, size)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r.Header.Revision
+}
+
+// isRunning reports whether some goroutine is in a function.
+func isRunning(function string) bool {
+	stacks := make([]byte, 1<<20)
+	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte(function))
+}
+
+// inBothModes runs a test with a server of its own. In mode off, etcd's own code shows that the test provokes its bug.
+func inBothModes(t *testing.T, test func(t *testing.T, s *etcdserver.EtcdServer, fixed bool)) {
+	for _, mode := range []etcdhook.Mode{etcdhook.ModeRequire, etcdhook.ModeOff} {
+		t.Run(string(mode), func(t *testing.T) {
+			restoreSettings(t)
+			if err := etcdhook.Configure(etcdhook.Settings{Mode: mode}); err != nil {
+				t.Fatal(err)
+			}
+			s := startEmbedded(t, 1)[0]
+			<-s.ReadyNotify()
+			test(t, s, mode != etcdhook.ModeOff)
+		})
+	}
 }
 
 // earlyResponses returns the responses to a watch of three large updates, whose events the store delivers before the
 // stream has noted the watch's options.
 func earlyResponses(t *testing.T, s *etcdserver.EtcdServer, paused <-chan struct{}, resume chan<- struct{}) (early []*pb.WatchResponse) {
-	put := func(key string, size int) int64 {
-		r, err := s.Put(t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(strings.Repeat("v", size))})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return r.Header.Revision
-	}
-	created := put("large", 1)
+	created := put(t, s, "large", 1)
 	for range 3 {
-		put("large", 1<<20)
+		put(t, s, "large", 1<<20)
 	}
 
 	stream := openWatchStream(t, s)
@@ -120,53 +143,102 @@ func earlyResponses(t *testing.T, s *etcdserver.EtcdServer, paused <-chan struct
 	resume <- struct{}{}
 	<-stream.responses
 
-	// The marker's event follows the others through the stream's queue.
+	// A refused request must not lend its options to the next.
+	stream.create(&pb.WatchCreateRequest{StartRevision: -1})
+	<-stream.responses
+
 	stream.create(&pb.WatchCreateRequest{Key: []byte("large"), StartRevision: created + 1, PrevKv: true, Fragment: true})
 	<-paused
-	poll.Until(t, "the watcher has caught up", func() bool { return slowWatchers(t) == 0 })
-	put("marker", 1)
-	<-stream.responses
+	poll.Until(t, "the watcher has caught up", func() bool { return gauge(t, "etcd_debugging_mvcc_slow_watcher_total") == 0 })
+
+	// The marker's event follows the others through the stream's queue. The patch waits for the creation to end.
+	put(t, s, "marker", 1)
+	poll.Until(t, "the stream has taken the events", func() bool {
+		select {
+		case <-stream.responses:
+			return true
+		default:
+			return isRunning(").DVWatches(")
+		}
+	})
 	resume <- struct{}{}
 
-	if r := <-stream.responses; !r.Created {
-		t.Fatalf("the first response has %d events, and announces no watch", len(r.Events))
-	}
 	for len(early) == 0 || early[len(early)-1].Fragment {
-		early = append(early, <-stream.responses)
+		if r := <-stream.responses; r.WatchId != 0 && !r.Created {
+			early = append(early, r)
+		}
 	}
 	return early
 }
 
-// etcd's own code, which runs in mode off, shows that the test provokes both races.
 func TestEventsThatPrecedeTheAnnouncementHavePreviousValuesAndAreFragmented(t *testing.T) {
-	for mode, want := range map[etcdhook.Mode]bool{etcdhook.ModeRequire: true, etcdhook.ModeOff: false} {
-		t.Run(string(mode), func(t *testing.T) {
-			restoreSettings(t)
-			if err := etcdhook.Configure(etcdhook.Settings{Mode: mode}); err != nil {
-				t.Fatal(err)
-			}
+	paused, resume := make(chan struct{}), make(chan struct{})
+	tracer := traceutil.Tracer
+	traceutil.Tracer = pausingTracer{Tracer: tracer, paused: paused, resume: resume}
+	t.Cleanup(func() { traceutil.Tracer = tracer })
 
-			paused, resume := make(chan struct{}), make(chan struct{})
-			tracer := traceutil.Tracer
-			traceutil.Tracer = pausingTracer{Tracer: tracer, paused: paused, resume: resume}
-			t.Cleanup(func() { traceutil.Tracer = tracer })
-
-			s := startEmbedded(t, 1)[0]
-			<-s.ReadyNotify()
-
-			events, previous, fragmented := 0, 0, true
-			for _, r := range earlyResponses(t, s, paused, resume) {
-				fragmented = fragmented && (len(r.Events) == 1 || uint(proto.Size(r)) < s.Cfg.MaxRequestBytesWithOverhead())
-				for _, e := range r.Events {
-					events++
-					if e.PrevKv.GetModRevision() == e.Kv.ModRevision-1 {
-						previous++
-					}
+	inBothModes(t, func(t *testing.T, s *etcdserver.EtcdServer, fixed bool) {
+		events, previous, fragmented := 0, 0, true
+		for _, r := range earlyResponses(t, s, paused, resume) {
+			fragmented = fragmented && (len(r.Events) == 1 || uint(proto.Size(r)) < s.Cfg.MaxRequestBytesWithOverhead())
+			for _, e := range r.Events {
+				events++
+				if e.PrevKv.GetModRevision() == e.Kv.ModRevision-1 {
+					previous++
 				}
 			}
-			if events != 3 || (previous == 3) != want || fragmented != want {
-				t.Errorf("%d of %d events have their previous values; fragmented: %t", previous, events, fragmented)
-			}
-		})
-	}
+		}
+		if events != 3 || (previous == 3) != fixed || fragmented != fixed {
+			t.Errorf("%d of %d events have their previous values; fragmented: %t", previous, events, fragmented)
+		}
+	})
+}
+
+func TestQueuedEventsOfCanceledWatchAreNotKept(t *testing.T) {
+	const pendingEvents = "etcd_debugging_mvcc_pending_events_total"
+	inBothModes(t, func(t *testing.T, s *etcdserver.EtcdServer, fixed bool) {
+		before := gauge(t, pendingEvents)
+		stream := openWatchStream(t, s)
+		for _, key := range []string{"marker", "key"} {
+			stream.create(&pb.WatchCreateRequest{Key: []byte(key)})
+			<-stream.responses
+		}
+
+		// etcd chooses at random between the cancellation and each queued event.
+		for range 40 {
+			put(t, s, "key", 1)
+		}
+
+		// The empty request is received only after the cancellation has been handled.
+		for _, cancel := range []*pb.WatchCancelRequest{{WatchId: 1}, nil} {
+			stream.requests <- &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: cancel}}
+		}
+
+		put(t, s, "marker", 1)
+		for (<-stream.responses).WatchId != 0 {
+		}
+		if kept := gauge(t, pendingEvents) - before; (kept == 0) != fixed {
+			t.Errorf("%v events are kept", kept)
+		}
+	})
+}
+
+func TestWatchAtAPastRevisionIsHurriedAfterItsAnnouncement(t *testing.T) {
+	inBothModes(t, func(t *testing.T, s *etcdserver.EtcdServer, fixed bool) {
+		first := put(t, s, "key", 100<<10)
+		put(t, s, "key", 100<<10)
+
+		// Only a hurried batch ends before the second event. A tick can serve a watch before that happens.
+		attempts := map[bool]int{true: 100, false: 2}[fixed]
+		hurried := false
+		for i := 0; i < attempts && !hurried; i++ {
+			stream := openWatchStream(t, s)
+			stream.create(&pb.WatchCreateRequest{Key: []byte("key"), StartRevision: first})
+			<-stream.responses
+			hurried = len((<-stream.responses).Events) == 1
+		}
+		if hurried != fixed {
+			t.Errorf("a watch was hurried: %t", hurried)
+		}
+	})
 }

@@ -64,12 +64,12 @@ var storagePins = []pin{
 		reason: "A range of a snapshot lists all records in order, and then at most repeats the last ones.",
 	},
 	{
-		hooks: "checked-watch",
+		hooks: "checked-watch catch-up-announce canceled-watch",
 		pkg:   "etcdserver/api/v3rpc",
 		decls: "serverWatchStream.recvLoop serverWatchStream.sendLoop sendFragments",
 		ours:  "internal/etcd/patch/_overlay/etcdserver/api/v3rpc/dv_watch.go",
 		reason: "Each request to create a watch is answered once and in order, before the watch's events. " +
-			"addPrevious repeats etcd's lookup.",
+			"addPrevious repeats etcd's lookup, and only the events of unannounced watches are kept.",
 	},
 	{
 		hooks:  "zero-fill",

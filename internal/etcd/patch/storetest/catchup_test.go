@@ -138,8 +138,86 @@ func TestClientThatRepeatsACompactedWatchIsRefusedAtEtcdsPace(t *testing.T) {
 				t.Fatalf("the watch got %+v, want a cancellation", w)
 			}
 		}
-		if took := time.Since(began); took != 10*etcdsPace {
-			t.Errorf("11 refusals took %v, want %v", took, 10*etcdsPace)
+		if took := time.Since(began); took != 11*etcdsPace {
+			t.Errorf("11 refusals took %v, want %v", took, 11*etcdsPace)
+		}
+	})
+}
+
+func TestUnannouncedWatcherIsServedAtEtcdsPace(t *testing.T) {
+	withHistory(t, func(t *testing.T, etcd, patched *subject) {
+		for _, s := range []*subject{etcd, patched} {
+			time.Sleep(etcdsPace / 4)
+			c := s.connect(t)
+			if waited := c.await(c.create(busyKey, nil, 101), 1); waited != etcdsPace*3/4 {
+				t.Errorf("the watcher of the %s store has waited for %v, want the next tick", s.kind, waited)
+			}
+			c.Close()
+		}
+	})
+}
+
+func TestHurriedBatchesBeginSmall(t *testing.T) {
+	withHistory(t, func(t *testing.T, _, s *subject) {
+		for range 20 {
+			s.Put(quietKey, make([]byte, 64<<10), lease.NoLease)
+		}
+		c := s.connect(t)
+		defer c.Close()
+
+		w := c.watch(quietKey, nil, 102)
+		for _, want := range []int{1, 1 + 2, 1 + 2 + 4, 1 + 2 + 4 + 8, 20} {
+			if c.receive(time.Minute); len(w.events) != want {
+				t.Fatalf("the watcher has %d events, want %d", len(w.events), want)
+			}
+		}
+	})
+}
+
+func TestBacklogIsServedAtEtcdsPace(t *testing.T) {
+	lower(t, &watchersPerPass, 4)
+	withHistory(t, func(t *testing.T, _, s *subject) {
+		c := s.connect(t)
+		defer c.Close()
+		for range 20 {
+			c.create(quietKey, nil, 1)
+		}
+
+		// Each pass takes four watchers, and all passes follow one tick.
+		if waited := c.await(c.watch(busyKey, nil, 101), 1); waited != etcdsPace {
+			t.Errorf("the last watcher has waited for %v, want %v", waited, etcdsPace)
+		}
+		synctest.Wait()
+		if !c.RequestProgressAll() {
+			t.Error("some watchers still lag")
+		}
+		if read := s.scans.records.Load(); read < 5*100 {
+			t.Errorf("%d records were read, want five scans", read)
+		}
+	})
+}
+
+// With each further pass, the watcher would have to wait for the scans of later ones, and could fall behind for good.
+func TestWatcherCatchesUpInOnePassHoweverMuchIsWrittenMeanwhile(t *testing.T) {
+	withHistory(t, func(t *testing.T, _, s *subject) {
+		c := s.connect(t)
+		defer c.Close()
+
+		resume := s.scans.pauseNext()
+		c.watch(quietKey, nil, 1)
+		for _, writes := range []int{50, 25, 200} {
+			synctest.Wait()
+			s.putMany(busyKey, writes)
+			previous := resume
+			resume = s.scans.pauseNext()
+			previous()
+		}
+		defer resume()
+
+		// The last writes exceed half of those before, so no snapshot is read for them.
+		synctest.Wait()
+		if !c.RequestProgressAll() {
+			t.Error("the watcher still lags")
 		}
 	})
 }
@@ -151,7 +229,7 @@ func TestScanReadsOnlyWhatItsWatchersNeed(t *testing.T) {
 		c := s.connect(t)
 		defer c.Close()
 
-		// Both watchers are due at the second tick.
+		// Both watchers are due at the first tick.
 		for _, from := range []int64{1, 4000} {
 			c.watch(busyKey, nil, from)
 			synctest.Wait()

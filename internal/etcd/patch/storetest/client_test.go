@@ -34,7 +34,14 @@ func (s *subject) connect(t *testing.T) *client {
 	return &client{WatchStream: s.NewWatchStream(), t: t}
 }
 
+// watch creates a watcher and announces it, as etcd's watch service does.
 func (c *client) watch(key, end []byte, from int64, filters ...mvcc.FilterFunc) *watch {
+	w := c.create(key, end, from, filters...)
+	c.DVAnnounce(w.id)
+	return w
+}
+
+func (c *client) create(key, end []byte, from int64, filters ...mvcc.FilterFunc) *watch {
 	id, err := c.Watch(c.t.Context(), clientv3.AutoWatchID, key, end, from, filters...)
 	if err != nil {
 		c.t.Fatal(err)
@@ -95,7 +102,8 @@ func (c *client) catchUp() {
 func describe(events []*mvccpb.Event) (lines []string) {
 	for _, e := range events {
 		kv := e.Kv
-		lines = append(lines, fmt.Sprintf("%v %q=%q %d", e.Type, kv.Key, kv.Value, []int64{kv.CreateRevision, kv.ModRevision, kv.Version}))
+		numbers := []int64{int64(len(kv.Value)), kv.CreateRevision, kv.ModRevision, kv.Version}
+		lines = append(lines, fmt.Sprintf("%v %q=%.2q %d", e.Type, kv.Key, kv.Value, numbers))
 	}
 	return lines
 }

@@ -4,8 +4,10 @@ package storetest
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -36,6 +38,15 @@ func forWatchSeeds(t *testing.T, test func(*comparison)) {
 	}
 }
 
+// value returns a value that is sometimes large enough to end a hurried batch.
+func value(random *rand.Rand) []byte {
+	v := fmt.Append(nil, random.IntN(100))
+	if random.IntN(30) == 0 {
+		v = append(v, make([]byte, 70<<10)...)
+	}
+	return v
+}
+
 // change makes a transaction with a few puts and deletions, and returns its events.
 func (c *comparison) change(s *subject, random *rand.Rand, operations int) (events []*mvccpb.Event) {
 	txn := s.Write(noTrace())
@@ -43,7 +54,7 @@ func (c *comparison) change(s *subject, random *rand.Rand, operations int) (even
 		if random.IntN(4) == 0 {
 			txn.DeleteRange(c.key(random), nil)
 		} else {
-			txn.Put(c.key(random), fmt.Append(nil, random.IntN(100)), lease.NoLease)
+			txn.Put(c.key(random), value(random), lease.NoLease)
 		}
 	}
 	changes := txn.Changes()
@@ -131,6 +142,21 @@ func TestRandomWatchesGetTheEventsOfEtcdsStore(t *testing.T) {
 	})
 }
 
+// replaceDatabase moves the store to a copy of its database and closes the old one, as a snapshot does.
+func (s *subject) replaceDatabase() error {
+	var content bytes.Buffer
+	snapshot := s.backend.Snapshot()
+	_, err := snapshot.WriteTo(&content)
+	s.path += "+"
+	if err := errors.Join(err, snapshot.Close(), os.WriteFile(s.path, content.Bytes(), 0o600)); err != nil {
+		return err
+	}
+
+	old := s.backend
+	s.backend = openBackend(s.path)
+	return errors.Join(s.Restore(s.backend), old.Close())
+}
+
 // Which watchers a compaction ends depends on the scheduler, so the events are compared with those of the writes.
 func TestWatchersMissNothingWhileTheStoreIsWrittenAndCompacted(t *testing.T) {
 	forWatchSeeds(t, func(c *comparison) {
@@ -147,8 +173,17 @@ func TestWatchersMissNothingWhileTheStoreIsWrittenAndCompacted(t *testing.T) {
 
 				// A compaction removes all but the last change of a key in its revision, so each has only one.
 				history = append(history, c.change(s, writes, 1)...)
-				if i%100 == 99 {
-					s.Compact(noTrace(), s.Rev()-writes.Int64N(60))
+				switch {
+				case i%100 == 99:
+					s.compact(s.Rev() - writes.Int64N(60))
+				case i%300 == 52:
+					if err := s.backend.Defrag(); err != nil {
+						c.t.Error(err)
+					}
+				case i%300 == 152:
+					if err := s.replaceDatabase(); err != nil {
+						c.t.Error(err)
+					}
 				}
 			}
 		})

@@ -46,33 +46,34 @@ func (c *dvCatchUp) wake() {
 
 // run is the loop that the given channel wakes.
 func (c *dvCatchUp) run(woken chan struct{}) {
-	var due time.Time // when every watcher has its next turn
+	tick := time.Now() // when etcd's loop would next serve every watcher
+	idle := true
 	for poll := dvMinPoll; ; {
-		p := dvPass{dvCatchUp: c, distant: woken == c.far, everyone: !time.Now().Before(due)}
+		if missed := time.Since(tick); idle && missed >= 0 {
+			tick = tick.Add(missed.Truncate(watchResyncPeriod) + watchResyncPeriod)
+		}
+
+		p := dvPass{dvCatchUp: c, distant: woken == c.far, hurried: time.Now().Before(tick)}
 		p.run()
+		idle = p.laggingAfter == 0
 
-		// As in etcd, the turn continues while watchers had to be left out and their number falls.
-		if p.everyone && p.found && !(p.leftOut && p.laggingAfter < p.laggingBefore) {
-			due = time.Now().Add(watchResyncPeriod)
+		// As in etcd, the passes continue while watchers had to be left out and their number falls.
+		if !p.hurried && !(p.leftOut && p.laggingAfter < p.laggingBefore) {
+			tick = time.Now().Add(watchResyncPeriod)
 		}
-		if p.served && p.laggingAfter > 0 {
-			c.wake() // The next pass may belong to either loop.
-		}
+		if p.served {
+			if !idle {
+				c.wake() // The next pass may belong to either loop.
+			}
 
-		// As in etcd, other work gets as much time as the pass has taken.
-		if p.laggingBefore > 0 {
+			// As in etcd, other work gets as much time as the pass has taken.
 			time.Sleep(min(p.worked, watchResyncPeriod))
 		}
 
 		var again <-chan time.Time
-		if p.laggingAfter > 0 {
-			wait := poll
-			if untilDue := time.Until(due); untilDue > 0 {
-				wait = min(wait, untilDue)
-			}
-			again = time.After(wait)
+		if !idle {
+			again = time.After(min(poll, time.Until(tick)))
 		}
-
 		select {
 		case <-woken:
 			poll = dvMinPoll

@@ -22,5 +22,5 @@ func DVNewUnchecked(lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg Stor
 	dvEnabled.Store(true)
 	s := newWatchableStore(lg, b, le, cfg)
 	s.dvStart(nil)
-	return s
+	return s.dvCatchUp
 }

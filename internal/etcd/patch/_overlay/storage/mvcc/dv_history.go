@@ -15,31 +15,50 @@ import (
 // dvHistoryStep is how many revisions a scan requests from the database at a time.
 const dvHistoryStep = 256
 
+// A dvNeed is what one watcher needs of a scan.
+type dvNeed struct {
+	watcher *watcher
+	from    int64 // the first revision that it lacks
+	room    int   // the bytes of keys and values after which its batch takes no further revision
+	batch   eventBatch
+}
+
+// add adds an event to the batch, and returns false if that is full instead.
+func (n *dvNeed) add(event *mvccpb.Event) bool {
+	if revision := event.Kv.ModRevision; n.room <= 0 && revision > n.batch.evs[len(n.batch.evs)-1].Kv.ModRevision {
+		n.batch.moreRev = revision
+		return false
+	}
+
+	// Each watcher needs its own copy, to which its stream may add the previous value.
+	n.batch.add(&mvccpb.Event{Type: event.Type, Kv: event.Kv})
+	n.room -= len(event.Kv.Key) + len(event.Kv.Value)
+	return n.batch.moreRev == 0
+}
+
 // A dvHistoryScan reads the next batch of events for each of some watchers. It skips the revisions that none of them
 // needs, and copies only the records that it keeps. It uses no field of a watcher that can change, so it needs no lock.
 type dvHistoryScan struct {
-	lg      *zap.Logger
-	from    map[*watcher]int64 // the first revision that each watcher lacks
-	batches watcherBatch
-	next    int64 // each batch is full, or complete before this revision
+	lg    *zap.Logger
+	needs map[*watcher]*dvNeed
+	next  int64 // each batch is full, or complete before this revision
 
-	waiting []*watcher   // those whose first revision has not been reached, in its order
-	active  watcherGroup // those among the others whose batches have room
+	waiting []*dvNeed    // those whose first revision has not been reached, in its order
+	active  watcherGroup // the other watchers, as long as their batches have room
 }
 
-// dvNewHistoryScan must be called with the lock that guards the watchers.
-func dvNewHistoryScan(lg *zap.Logger, watchers []*watcher) *dvHistoryScan {
+func dvNewHistoryScan(lg *zap.Logger, needs []*dvNeed) *dvHistoryScan {
+	slices.SortFunc(needs, func(a, b *dvNeed) int { return cmp.Compare(a.from, b.from) })
 	s := &dvHistoryScan{
 		lg:      lg,
-		from:    map[*watcher]int64{},
-		batches: watcherBatch{},
-		waiting: watchers,
+		needs:   map[*watcher]*dvNeed{},
+		next:    max(needs[0].from, 0),
+		waiting: needs,
 		active:  newWatcherGroup(),
 	}
-	for _, w := range watchers {
-		s.from[w] = w.minRev
+	for _, n := range needs {
+		s.needs[n.watcher] = n
 	}
-	slices.SortFunc(s.waiting, func(a, b *watcher) int { return cmp.Compare(a.minRev, b.minRev) })
 	return s
 }
 
@@ -58,12 +77,12 @@ func (s *dvHistoryScan) read(tx backend.UnsafeReader, last int64, stop <-chan st
 				s.next = last + 1
 				break
 			}
-			s.next = max(s.next, s.from[s.waiting[0]])
+			s.next = max(s.next, s.waiting[0].from)
 		}
 
 		end := min(s.next+dvHistoryStep, last+1)
-		for len(s.waiting) > 0 && s.from[s.waiting[0]] < end {
-			s.active.add(s.waiting[0])
+		for len(s.waiting) > 0 && s.waiting[0].from < end {
+			s.active.add(s.waiting[0].watcher)
 			s.waiting = s.waiting[1:]
 		}
 
@@ -112,13 +131,7 @@ func (s *dvHistoryScan) watched(revision, record [][]byte) *mvccpb.Event {
 // distribute adds an event to the batches of its watchers.
 func (s *dvHistoryScan) distribute(event *mvccpb.Event) {
 	for w := range s.active.watcherSetByKey(string(event.Kv.Key)) {
-		if event.Kv.ModRevision < s.from[w] {
-			continue
-		}
-
-		// Each watcher needs its own copy, to which its stream may add the previous value.
-		s.batches.add(w, &mvccpb.Event{Type: event.Type, Kv: event.Kv})
-		if s.batches[w].moreRev != 0 {
+		if need := s.needs[w]; event.Kv.ModRevision >= need.from && !need.add(event) {
 			s.active.delete(w)
 		}
 	}

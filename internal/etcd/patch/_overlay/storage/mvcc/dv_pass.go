@@ -1,66 +1,47 @@
 package mvcc
 
 import (
+	"math"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
 )
 
+// A watcher's first hurried batch ends after dvFirstBatchBytes, and that limit doubles up to dvMaxDoublings times. A
+// client that does not read thus holds little more than with etcd, whose passes share their records among more watchers.
+const (
+	dvFirstBatchBytes = 64 << 10
+	dvMaxDoublings    = 8
+)
+
 // A dvPass sends some lagging watchers their next batch of events, as syncWatchers does. Writes do not wait for its
-// scan of the history, but only for that of the revisions that were added meanwhile.
+// scan of the history, but only for that of the last revisions.
 type dvPass struct {
 	*dvCatchUp
 	// distant selects the watchers that lack more than one batch of revisions, instead of the others.
 	distant bool
-	// everyone includes the watchers that are served only at etcd's pace.
-	everyone bool
+	// hurried is set if the pass is ahead of etcd's pace.
+	hurried bool
 
 	laggingBefore int           // the unsynced watchers, selected or not
 	laggingAfter  int           // the same after the pass
-	found         bool          // some were selected
 	leftOut       bool          // more were selected than one pass takes
 	served        bool          // some have advanced
 	worked        time.Duration // the time of the pass, without its waits for the store's locks
+
+	scan     *dvHistoryScan
+	database backend.Backend // the one that is scanned, which Restore may replace
+	snapshot backend.ReadTx  // what the scan must read next, or nil
+	last     int64           // the revision of the snapshot
 }
 
 func (p *dvPass) run() {
-	var (
-		scan     *dvHistoryScan
-		database backend.Backend
-		snapshot backend.ReadTx
-		current  int64
-	)
-	p.locked(func() {
-		if chosen := p.choose(); len(chosen) > 0 {
-			scan = dvNewHistoryScan(p.lg, chosen)
-			database = p.b
-			snapshot = database.ConcurrentReadTx()
-			current = p.currentRev
-		}
-	})
-	if scan == nil {
-		return
+	p.locked(p.begin)
+	for p.snapshot != nil {
+		first := p.scan.next
+		p.readSnapshot()
+		p.locked(func() { p.continueAfter(p.last - first + 1) })
 	}
-
-	// No lock may be taken while the snapshot is open, because a defragmentation waits for it with writes blocked.
-	began := time.Now()
-	events := scan.read(snapshot, current, p.stopc)
-	snapshot.RUnlock()
-	p.worked += time.Since(began)
-
-	// This lock keeps compactions and Restore from beginning, and lets writes pass.
-	p.store.mu.RLock()
-	if p.b == database {
-		p.checked.checkEvents(events, current)
-	}
-	p.store.mu.RUnlock()
-
-	p.locked(func() {
-		if p.b == database {
-			p.readRecent(scan)
-			p.deliver(scan)
-		}
-	})
 }
 
 // locked calls f with the locks of syncWatchers.
@@ -76,10 +57,23 @@ func (p *dvPass) locked(f func()) {
 	p.worked += time.Since(began)
 }
 
-// choose returns the watchers whose events the pass must read. It deals with those that need no events.
-func (p *dvPass) choose() (chosen []*watcher) {
+// begin selects the watchers, and opens a snapshot if any of them needs events.
+func (p *dvPass) begin() {
+	// Looking through a backlog again and again would hold up the writes.
 	p.laggingBefore = p.unsynced.size()
+	if p.hurried && p.laggingBefore > maxWatchersPerSync {
+		return
+	}
 
+	if needs := p.choose(); len(needs) > 0 {
+		p.scan = dvNewHistoryScan(p.lg, needs)
+		p.database = p.b
+		p.openSnapshot()
+	}
+}
+
+// choose returns what the selected watchers need. It deals with those that need no events.
+func (p *dvPass) choose() (needs []*dvNeed) {
 	taken := 0
 	for w := range p.unsynced.watchers {
 		if distant := w.minRev <= p.currentRev-int64(watchBatchMaxRevs); distant != p.distant {
@@ -88,11 +82,10 @@ func (p *dvPass) choose() (chosen []*watcher) {
 
 		// Hurrying would fill the memory for a slow client, and speed up one that repeats a refused watch in a loop.
 		compacted := w.minRev < p.compactMainRev
-		if !p.everyone && (len(w.ch) > 0 || compacted) {
+		if p.hurried && (len(w.ch) > 0 || compacted || !w.dv.announced.Load()) {
 			continue
 		}
 
-		p.found = true
 		if taken++; taken > maxWatchersPerSync {
 			p.leftOut = true
 			break
@@ -109,44 +102,80 @@ func (p *dvPass) choose() (chosen []*watcher) {
 		case w.minRev > p.currentRev: // Restore makes every watcher lag.
 			p.markSynced(w)
 			p.served = true
+		case p.hurried:
+			room := dvFirstBatchBytes << min(w.dv.hurried, dvMaxDoublings)
+			needs = append(needs, &dvNeed{watcher: w, from: w.minRev, room: room})
+			w.dv.hurried++
 		default:
-			chosen = append(chosen, w)
+			needs = append(needs, &dvNeed{watcher: w, from: w.minRev, room: math.MaxInt})
 		}
 	}
-	return chosen
+	return needs
 }
 
-// readRecent extends the scan to the current revision, so that watchers can catch up while writes continue. It
-// leaves more than one batch, and revisions that are compacted already, to the next pass.
-func (p *dvPass) readRecent(scan *dvHistoryScan) {
-	if scan.next > p.currentRev || scan.next <= p.currentRev-int64(watchBatchMaxRevs) || scan.next < p.compactMainRev {
+func (p *dvPass) openSnapshot() {
+	p.snapshot = p.b.ConcurrentReadTx()
+	p.last = p.currentRev
+}
+
+// readSnapshot extends the scan to the end of the snapshot, closes that, and checks the events.
+func (p *dvPass) readSnapshot() {
+	// No lock may be taken while the snapshot is open, because a defragmentation waits for it with writes blocked.
+	began := time.Now()
+	events := p.scan.read(p.snapshot, p.last, p.stopc)
+	p.snapshot.RUnlock()
+	p.snapshot = nil
+	p.worked += time.Since(began)
+
+	// This lock keeps compactions and Restore from beginning, and lets writes pass.
+	p.store.mu.RLock()
+	defer p.store.mu.RUnlock()
+	if p.b == p.database {
+		p.checked.checkEvents(events, p.last)
+	}
+}
+
+// continueAfter deals with the revisions that were written while a snapshot with the given number was read. It opens
+// another snapshot as long as that halves their number. It reads the rest with writes blocked, or the watchers might
+// never catch up.
+func (p *dvPass) continueAfter(read int64) {
+	if p.b != p.database {
 		return
 	}
 
-	tx := p.b.ReadTx()
-	tx.RLock()
-	events := scan.read(tx, p.currentRev, nil)
-	tx.RUnlock()
-	p.checked.checkEvents(events, p.currentRev)
+	switch recent := p.currentRev - p.last; {
+	case recent == 0 || p.scan.next <= p.last: // The latter means that the store is being closed.
+	case p.scan.next < p.compactMainRev: // The next pass cancels the watchers.
+	case recent > int64(watchBatchMaxRevs) && recent <= read/2:
+		p.openSnapshot()
+		return
+	default:
+		tx := p.b.ReadTx()
+		tx.RLock()
+		events := p.scan.read(tx, p.currentRev, nil)
+		tx.RUnlock()
+		p.checked.checkEvents(events, p.currentRev)
+	}
+	p.deliver()
 }
 
 // deliver sends the watchers of the scan their events.
-func (p *dvPass) deliver(scan *dvHistoryScan) {
+func (p *dvPass) deliver() {
 	victims := make(watcherBatch)
-	for w, from := range scan.from {
+	for w, need := range p.scan.needs {
 		// The watcher may have been canceled, or served by the other loop.
-		if _, lags := p.unsynced.watchers[w]; !lags || w.minRev != from {
+		if _, lags := p.unsynced.watchers[w]; !lags || w.minRev != need.from {
 			continue
 		}
 		p.served = true
-		w.minRev = max(from, scan.next)
+		w.minRev = max(need.from, p.scan.next)
 
-		if batch := scan.batches[w]; batch != nil {
+		if batch := &need.batch; len(batch.evs) > 0 {
 			if batch.moreRev != 0 {
 				w.minRev = batch.moreRev
 			}
 
-			if !w.send(WatchResponse{WatchID: w.id, Events: batch.evs, Revision: scan.next - 1}) {
+			if !w.send(WatchResponse{WatchID: w.id, Events: batch.evs, Revision: p.scan.next - 1}) {
 				w.victim = true
 				victims[w] = batch
 				p.unsynced.delete(w)
@@ -163,6 +192,7 @@ func (p *dvPass) deliver(scan *dvHistoryScan) {
 }
 
 func (p *dvPass) markSynced(w *watcher) {
+	w.dv.hurried = 0
 	p.unsynced.delete(w)
 	p.synced.add(w)
 	slowWatcherGauge.Dec()

@@ -35,8 +35,7 @@ type dvWatchOptions struct{ prevKV, fragment bool }
 // only after it has created the watch, forgets them before it has sent the last events of a canceled one, and does
 // not fragment the events that have waited for the announcement.
 //
-// The stream follows the order of the responses instead, in which a watch's events lie between its announcement and
-// its cancellation.
+// The stream follows the order of the responses instead, as a client does.
 type dvOptionsStream struct {
 	pb.Watch_WatchServer
 	server *watchServer
