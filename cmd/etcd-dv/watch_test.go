@@ -3,9 +3,7 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"runtime"
 	"sync"
 	"testing"
 
@@ -108,12 +106,6 @@ func put(t *testing.T, s *etcdserver.EtcdServer, key string, size int) (revision
 	return r.Header.Revision
 }
 
-// isRunning reports whether some goroutine is in a function.
-func isRunning(function string) bool {
-	stacks := make([]byte, 1<<20)
-	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte(function))
-}
-
 // inBothModes runs a test with a server of its own. In mode off, etcd's own code shows that the test provokes its bug.
 func inBothModes(t *testing.T, test func(t *testing.T, s *etcdserver.EtcdServer, fixed bool)) {
 	for _, mode := range []etcdhook.Mode{etcdhook.ModeRequire, etcdhook.ModeOff} {
@@ -151,20 +143,13 @@ func earlyResponses(t *testing.T, s *etcdserver.EtcdServer, paused <-chan struct
 	<-paused
 	poll.Until(t, "the watcher has caught up", func() bool { return gauge(t, "etcd_debugging_mvcc_slow_watcher_total") == 0 })
 
-	// The marker's event follows the others through the stream's queue. The patch waits for the creation to end.
+	// The marker's event follows the others through the stream's queue.
 	put(t, s, "marker", 1)
-	poll.Until(t, "the stream has taken the events", func() bool {
-		select {
-		case <-stream.responses:
-			return true
-		default:
-			return isRunning(").DVWatches(")
-		}
-	})
+	<-stream.responses
 	resume <- struct{}{}
 
 	for len(early) == 0 || early[len(early)-1].Fragment {
-		if r := <-stream.responses; r.WatchId != 0 && !r.Created {
+		if r := <-stream.responses; !r.Created {
 			early = append(early, r)
 		}
 	}

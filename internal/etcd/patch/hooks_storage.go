@@ -69,7 +69,7 @@ var storageHooks = []hook{
 		flag:    modeOff,
 		pkg:     "storage/mvcc",
 		in:      "WatchStream",
-		edit:    addMethod{signature: "DVAnnounce(WatchID) bool\nDVWatches(WatchID) bool"},
+		edit:    addMethod{signature: "DVAnnounce(WatchID) bool\nDVWasAnnounced(WatchID) bool"},
 	},
 	{
 		name:    "catch-up-announce",
@@ -87,7 +87,7 @@ var storageHooks = []hook{
 		in:      "serverWatchStream.sendLoop",
 		edit: insertBefore{
 			call: "append",
-			stmt: "if !sws.watchStream.DVWatches(wresp.WatchID) {\nmvcc.ReportEventReceived(len(evs))\ncontinue\n}",
+			stmt: "if sws.watchStream.DVWasAnnounced(wresp.WatchID) {\nmvcc.ReportEventReceived(len(evs))\ncontinue\n}",
 		},
 	},
 	{

@@ -57,6 +57,13 @@ var storagePins = []pin{
 			"replaces the database under both of the store's locks, and a compaction begins under the inner one.",
 	},
 	{
+		hooks:  "canceled-watch",
+		pkg:    "storage/mvcc",
+		decls:  "watchStream.Watch",
+		ours:   "internal/etcd/patch/_overlay/storage/mvcc/dv_stream.go",
+		reason: "The IDs that etcd chooses for a stream ascend from zero.",
+	},
+	{
 		hooks:  "catch-up",
 		pkg:    "storage/backend",
 		decls:  "backend.ConcurrentReadTx baseReadTx.UnsafeRange",

@@ -157,6 +157,46 @@ func TestUnannouncedWatcherIsServedAtEtcdsPace(t *testing.T) {
 	})
 }
 
+func TestStreamWhoseClientChoosesIDsIsServedAtEtcdsPace(t *testing.T) {
+	withHistory(t, func(t *testing.T, _, s *subject) {
+		c := s.connect(t)
+		defer c.Close()
+		id, err := c.Watch(t.Context(), 7, busyKey, nil, 101)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.DVAnnounce(id)
+
+		began := time.Now()
+		<-c.Chan()
+		if waited := time.Since(began); waited != etcdsPace || c.DVWasAnnounced(id) {
+			t.Errorf("the watcher has waited for %v, and its ID counts as used up: %t", waited, c.DVWasAnnounced(id))
+		}
+	})
+}
+
+func TestReplayDoesNotWaitForOneLongScanAfterAnother(t *testing.T) {
+	withHistory(t, func(t *testing.T, _, s *subject) {
+		c := s.connect(t)
+		defer c.Close()
+		resume := s.scans.pauseNext()
+		replay := c.watch(busyKey, nil, 1)
+		time.Sleep(time.Second)
+
+		later := s.connect(t)
+		defer later.Close()
+		later.watch(quietKey, nil, 1)
+		resume()
+
+		c.await(replay, 50)
+		if later.RequestProgressAll() {
+			t.Error("the later watcher's scan has come before the replay's next batches")
+		}
+		c.await(replay, 100)
+		later.catchUp()
+	})
+}
+
 func TestHurriedBatchesBeginSmall(t *testing.T) {
 	withHistory(t, func(t *testing.T, _, s *subject) {
 		for range 20 {

@@ -48,19 +48,30 @@ func (c *dvCatchUp) wake() {
 func (c *dvCatchUp) run(woken chan struct{}) {
 	tick := time.Now() // when etcd's loop would next serve every watcher
 	idle := true
+	var replaysUntil time.Time
 	for poll := dvMinPoll; ; {
 		if missed := time.Since(tick); idle && missed >= 0 {
 			tick = tick.Add(missed.Truncate(watchResyncPeriod) + watchResyncPeriod)
 		}
 
-		p := dvPass{dvCatchUp: c, distant: woken == c.far, hurried: time.Now().Before(tick)}
+		now := time.Now()
+		p := dvPass{dvCatchUp: c, distant: woken == c.far, hurried: now.Before(tick), onlyReplays: now.Before(replaysUntil)}
 		p.run()
-		idle = p.laggingAfter == 0
+		idle = p.lagging == 0
 
-		// As in etcd, the passes continue while watchers had to be left out and their number falls.
-		if !p.hurried && !(p.leftOut && p.laggingAfter < p.laggingBefore) {
+		// As in etcd, the passes continue while watchers had to be left out, and others have ceased to lag.
+		if !p.hurried && !(p.leftOut && p.finished) {
 			tick = time.Now().Add(watchResyncPeriod)
 		}
+
+		// Writes continue during a long scan, so a watcher that got only one batch for each could fall behind for good.
+		switch {
+		case !p.replays:
+			replaysUntil = time.Time{}
+		case !p.onlyReplays && p.worked > watchResyncPeriod:
+			replaysUntil = time.Now().Add(p.worked)
+		}
+
 		if p.served {
 			if !idle {
 				c.wake() // The next pass may belong to either loop.

@@ -22,12 +22,15 @@ type dvPass struct {
 	distant bool
 	// hurried is set if the pass is ahead of etcd's pace.
 	hurried bool
+	// onlyReplays selects only the watchers whose last batch was full.
+	onlyReplays bool
 
-	laggingBefore int           // the unsynced watchers, selected or not
-	laggingAfter  int           // the same after the pass
-	leftOut       bool          // more were selected than one pass takes
-	served        bool          // some have advanced
-	worked        time.Duration // the time of the pass, without its waits for the store's locks
+	lagging  int           // the unsynced watchers after the pass, selected or not
+	leftOut  bool          // more were selected than one pass takes
+	replays  bool          // the pass has seen a watcher whose last batch was full
+	served   bool          // some watcher has advanced
+	finished bool          // some watcher is no longer unsynced
+	worked   time.Duration // the time of the pass, without its waits for the store's locks
 
 	scan     *dvHistoryScan
 	database backend.Backend // the one that is scanned, which Restore may replace
@@ -53,15 +56,15 @@ func (p *dvPass) locked(f func()) {
 
 	began := time.Now()
 	f()
-	p.laggingAfter = p.unsynced.size()
+	p.lagging = p.unsynced.size()
 	p.worked += time.Since(began)
 }
 
 // begin selects the watchers, and opens a snapshot if any of them needs events.
 func (p *dvPass) begin() {
 	// Looking through a backlog again and again would hold up the writes.
-	p.laggingBefore = p.unsynced.size()
-	if p.hurried && p.laggingBefore > maxWatchersPerSync {
+	if p.hurried && p.unsynced.size() > maxWatchersPerSync {
+		p.replays = p.onlyReplays
 		return
 	}
 
@@ -80,6 +83,11 @@ func (p *dvPass) choose() (needs []*dvNeed) {
 			continue
 		}
 
+		p.replays = p.replays || w.dv.replaying
+		if p.onlyReplays && !w.dv.replaying {
+			continue
+		}
+
 		// Hurrying would fill the memory for a slow client, and speed up one that repeats a refused watch in a loop.
 		compacted := w.minRev < p.compactMainRev
 		if p.hurried && (len(w.ch) > 0 || compacted || !w.dv.announced.Load()) {
@@ -95,13 +103,11 @@ func (p *dvPass) choose() (needs []*dvNeed) {
 		case compacted:
 			if w.send(WatchResponse{WatchID: w.id, CompactRevision: p.compactMainRev}) {
 				w.compacted = true
-				p.unsynced.delete(w)
+				p.finish(w)
 				slowWatcherGauge.Dec()
-				p.served = true
 			}
 		case w.minRev > p.currentRev: // Restore makes every watcher lag.
 			p.markSynced(w)
-			p.served = true
 		case p.hurried:
 			room := dvFirstBatchBytes << min(w.dv.hurried, dvMaxDoublings)
 			needs = append(needs, &dvNeed{watcher: w, from: w.minRev, room: room})
@@ -170,15 +176,20 @@ func (p *dvPass) deliver() {
 		p.served = true
 		w.minRev = max(need.from, p.scan.next)
 
-		if batch := &need.batch; len(batch.evs) > 0 {
-			if batch.moreRev != 0 {
-				w.minRev = batch.moreRev
-			}
+		batch := &need.batch
+		w.dv.replaying = batch.moreRev != 0
+		if w.dv.replaying {
+			w.minRev = batch.moreRev
+			p.replays = true
+		} else {
+			w.dv.hurried = 0
+		}
 
+		if len(batch.evs) > 0 {
 			if !w.send(WatchResponse{WatchID: w.id, Events: batch.evs, Revision: p.scan.next - 1}) {
 				w.victim = true
 				victims[w] = batch
-				p.unsynced.delete(w)
+				p.finish(w)
 				continue
 			}
 			pendingEventsGauge.Add(float64(len(batch.evs)))
@@ -192,8 +203,14 @@ func (p *dvPass) deliver() {
 }
 
 func (p *dvPass) markSynced(w *watcher) {
-	w.dv.hurried = 0
-	p.unsynced.delete(w)
+	p.finish(w)
 	p.synced.add(w)
 	slowWatcherGauge.Dec()
+}
+
+// finish removes w from the unsynced watchers.
+func (p *dvPass) finish(w *watcher) {
+	p.unsynced.delete(w)
+	p.served = true
+	p.finished = true
 }
