@@ -62,8 +62,10 @@ func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	v4, _ := fs.NetTCP()
-	v6, _ := fs.NetTCP6() // the kernel may lack IPv4 or IPv6
+
+	// The kernel may lack IPv4 or IPv6. Netlink, which procfs recommends, needs a kernel module that these files do not.
+	v4, _ := fs.NetTCP()  //nolint:staticcheck // see above
+	v6, _ := fs.NetTCP6() //nolint:staticcheck // see above
 
 	var sockets []string
 	err = fmt.Errorf("no process listens at %s", at)
