@@ -101,13 +101,32 @@ var servingHooks = []hook{
 	},
 	{
 		name:    "grpc-tuning",
-		purpose: "The gRPC servers for clients use fixed flow-control windows.",
-		flag:    "--dv-disable=grpc-tuning",
+		purpose: "The gRPC servers for clients use fixed flow-control windows, and reuse their goroutines.",
+		flag:    tuningOff,
 		pkg:     "etcdserver/api/v3rpc",
 		in:      "Server",
 		edit: insertBefore{
 			call: "grpc.NewServer",
 			stmt: "opts = append(opts, s.DVMember().TuningOptions(s.Cfg.MaxRequestBytesWithOverhead())...)",
+		},
+	},
+	{
+		name:    "shared-port-options",
+		purpose: "The gRPC server of a TLS port that also serves HTTP treats its own connections as net/http does.",
+		flag:    tuningOff,
+		pkg:     "embed",
+		in:      "serveCtx.serve",
+		edit:    insertAfter{call: "tlsinfo.ServerConfig", stmt: "gopts = sctx.dvSharedPortOptions(s, splitHTTP, gopts)"},
+	},
+	{
+		name:    "shared-port",
+		purpose: "On that port, the connections of grpc-go's clients move from net/http to gRPC's own server.",
+		flag:    tuningOff,
+		pkg:     "embed",
+		in:      "serveCtx.serve",
+		edit: insertAfter{
+			call: "transport.NewTLSListener",
+			stmt: "tlsl = sctx.dvSharedPortListener(s, splitHTTP, tlsl, srv, gs)",
 		},
 	},
 	{

@@ -32,6 +32,28 @@ var servingPins = []pin{
 		reason: "Our interceptors must precede etcd's, and TuningOptions overrides etcd's options.",
 	},
 	{
+		hooks: "shared-port shared-port-options",
+		pkg:   "embed",
+		decls: "serveCtx.serve serveCtx.createMux configureHTTPServer grpcHandlerFunc accessController.ServeHTTP",
+		ours:  "internal/etcd/sharedport",
+		reason: "A connection that has moved skips these handlers, which must refuse no gRPC call under TLS. " +
+			"ServerOptions repeats the HTTP server's limits, and replaces the gRPC server's credentials.",
+	},
+	{
+		hooks:  "shared-port",
+		pkg:    "embed",
+		decls:  "stopServers",
+		ours:   "internal/etcd/sharedport/listener.go",
+		reason: "The HTTP server's Shutdown drains the connections that have moved, and Stop must follow it.",
+	},
+	{
+		hooks:  "shared-port-options",
+		pkg:    "auth",
+		decls:  "authStore.AuthInfoFromTLS",
+		ours:   "internal/etcd/sharedport/options.go",
+		reason: "Our credentials must describe a client's certificate as gRPC's do.",
+	},
+	{
 		hooks: "client-calls",
 		pkg:   "etcdserver/api/v3rpc",
 		decls: "togRPCError",

@@ -1,6 +1,13 @@
 package hooks
 
-import "google.golang.org/grpc"
+import (
+	"net"
+	"net/http"
+
+	"google.golang.org/grpc"
+
+	"github.com/raftdv/dv/internal/etcd/sharedport"
+)
 
 const (
 	// maxWindowBytes is the largest flow-control window that gRPC's own estimation reaches. It is
@@ -11,23 +18,50 @@ const (
 	minWindowBytes = 1 << 20
 	// messageHeaderBytes is the size of the prefix that gRPC adds to each message.
 	messageHeaderBytes = 5
+	// streamWorkers is the number of goroutines that a gRPC server reuses, with the stacks that they have grown.
+	// A call that finds none free gets a new goroutine.
+	streamWorkers = 128
 )
 
 // TuningOptions returns the options that etcdhook.GRPCTuning adds to a gRPC server for clients, or nil
 // if it is off. maxRequestBytes is the size of the largest message that the server accepts.
 //
 // Fixed windows save the ping with which gRPC estimates the bandwidth-delay product whenever data
-// arrives. The window of a stream holds the largest request, up to 16 MiB, so that a distant client
-// sends it without waiting. It is no larger, because it bounds the unread data of a stream.
+// arrives.
 func (m *Member) TuningOptions(maxRequestBytes uint) []grpc.ServerOption {
-	if m.isZero() || !m.settings.GRPCTuning {
+	if !m.tunesGRPC() {
 		return nil
 	}
-
-	largestMessage := min(maxRequestBytes, maxWindowBytes-messageHeaderBytes) + messageHeaderBytes
-	window := max(minWindowBytes, largestMessage)
 	return []grpc.ServerOption{
-		grpc.StaticStreamWindowSize(int32(window)),
+		grpc.StaticStreamWindowSize(streamWindow(maxRequestBytes)),
 		grpc.StaticConnWindowSize(maxWindowBytes),
+		grpc.NumStreamWorkers(streamWorkers),
 	}
+}
+
+// SharedPortOptions returns the options that must follow all others in a gRPC server that is passed to
+// SharedPortListener, or nil if etcdhook.GRPCTuning is off.
+func (m *Member) SharedPortOptions(maxRequestBytes uint) []grpc.ServerOption {
+	if !m.tunesGRPC() {
+		return nil
+	}
+	return sharedport.ServerOptions(streamWindow(maxRequestBytes))
+}
+
+// SharedPortListener wraps the TLS listener of hs, so that the connections of grpc-go's clients move to gs.
+// It returns l if etcdhook.GRPCTuning is off.
+func (m *Member) SharedPortListener(l net.Listener, hs *http.Server, gs *grpc.Server) net.Listener {
+	if !m.tunesGRPC() {
+		return l
+	}
+	return sharedport.NewListener(l, hs, gs)
+}
+
+func (m *Member) tunesGRPC() bool { return !m.isZero() && m.settings.GRPCTuning }
+
+// streamWindow returns a window that holds the largest request, up to 16 MiB, so that a distant client
+// sends it without waiting. It is no larger, because it bounds the unread data of a stream.
+func streamWindow(maxRequestBytes uint) int32 {
+	largestMessage := min(maxRequestBytes, maxWindowBytes-messageHeaderBytes) + messageHeaderBytes
+	return int32(max(minWindowBytes, largestMessage))
 }
