@@ -4,5 +4,6 @@
 //
 //	go test -p 1 -run TestMetricsReferenceIsUpToDate ./ordered ./raftdv/multiraft \
 //		./internal/transport/metrics ./internal/ops/sidecar \
-//		./internal/etcd/ahead ./internal/etcd/inherit ./internal/etcd/revindex -update
+//		./internal/etcd/ahead ./internal/etcd/inherit ./internal/etcd/revindex \
+//		./internal/etcd/sharedport -update
 package metricdoc
