@@ -1,20 +1,25 @@
 package hooks
 
 import (
+	"context"
 	"net"
+	"runtime/debug"
+	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // serveTuned starts a server with the health service and the options of the given setting.
-func serveTuned(t *testing.T, tuning etcdhook.Switch, maxRequestBytes uint) (addr string) {
+func serveTuned(t *testing.T, tuning etcdhook.Switch, maxRequestBytes uint, opts ...grpc.ServerOption) (addr string) {
 	t.Helper()
 	m := Member{server: &fakeServer{}}
 	m.settings.GRPCTuning = tuning == etcdhook.SwitchOn
@@ -23,7 +28,7 @@ func serveTuned(t *testing.T, tuning etcdhook.Switch, maxRequestBytes uint) (add
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := grpc.NewServer(m.TuningOptions(maxRequestBytes)...)
+	s := grpc.NewServer(append(opts, m.TuningOptions(maxRequestBytes)...)...)
 	healthpb.RegisterHealthServer(s, health.NewServer())
 	go s.Serve(l)
 	t.Cleanup(s.Stop)
@@ -82,4 +87,34 @@ func TestStreamWindowHoldsTheLargestRequestWithinItsBounds(t *testing.T) {
 			t.Errorf("%+v: got windows of %d and %d bytes", c, stream, conn)
 		}
 	}
+}
+
+func TestTunedServerReusesGoroutines(t *testing.T) {
+	goroutines := make(chan string, 1)
+	report := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		id, _, _ := strings.Cut(string(debug.Stack()), "[")
+		goroutines <- id
+		return handler(ctx, req)
+	}
+	addr := serveTuned(t, etcdhook.SwitchOn, 1<<20, grpc.UnaryInterceptor(report))
+	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+
+	seen := map[string]bool{}
+	poll.Until(t, "a goroutine has served two calls", func() bool {
+		for range streamWorkers + 1 {
+			if _, err := healthpb.NewHealthClient(conn).Check(t.Context(), nil); err != nil {
+				t.Fatal(err)
+			}
+			id := <-goroutines
+			if seen[id] {
+				return true
+			}
+			seen[id] = true
+		}
+		return false
+	})
 }
