@@ -53,6 +53,7 @@ func TestConnectionOfGRPCGoMovesWithItsCertificate(t *testing.T) {
 				// This would stall if gRPC's server had missed the client's windows.
 				_, err := c.UnaryCall(t.Context(), &testpb.SimpleRequest{ResponseSize: 3 << 20})
 				check(t, err)
+				synctest.Wait()
 				if got := testutil.ToFloat64(movedConnections) - before; got != 1 {
 					t.Errorf("the metric has counted %v connections, want 1", got)
 				}
