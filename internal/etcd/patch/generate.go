@@ -9,7 +9,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
+	"hash"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -146,7 +146,7 @@ func copyKey(mod module) (string, error) {
 }
 
 // hashFiles writes the regular files of tree to h, except the tests in its root.
-func hashFiles(h io.Writer, tree fs.FS) error {
+func hashFiles(h hash.Hash, tree fs.FS) error {
 	return fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
 		ownTest := strings.HasSuffix(name, "_test.go") && !strings.Contains(name, "/")
 		if err != nil || !d.Type().IsRegular() || ownTest {
