@@ -76,7 +76,7 @@ func newClients(c *cluster) *clients {
 
 func (cs *clients) start() {
 	cs.stopped = false
-	for i := range clientCount {
+	for i := range cmp.Or(cs.c.cfg.hooks.clients, clientCount) {
 		cs.later(i)
 	}
 }

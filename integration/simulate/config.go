@@ -108,6 +108,8 @@ type hooks struct {
 	delay func(a, b *member) time.Duration
 	// think replaces the mean time between two calls of a client.
 	think time.Duration
+	// clients replaces the number of clients.
+	clients int
 
 	// direct reports whether a starting member runs without ordered delivery despite Config.Ordered.
 	direct      func(m *member) bool

@@ -32,6 +32,9 @@ func (n *node) send(msgs []*raftpb.Message) {
 
 	n.frames = n.eng.Send(n.instant(), msgs, n.frames[:0])
 	for i := range n.frames {
+		if engine.IsAttempt(n.frames[i].M) {
+			continue // It comes from a batch, and not from raft.
+		}
 		n.c.checks.sent(n, n.frames[i].M)
 		n.routed(&n.frames[i])
 	}

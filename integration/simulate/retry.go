@@ -43,8 +43,20 @@ func (n *node) attempt(p *proposal) bool {
 		n.step(own)
 	}
 	n.transmit(frames)
+
+	if n.features.Proposals.Batched() == 1 {
+		n.c.report.Batches++
+		n.sim.After(batchDelay, func() {
+			n.transmit(n.eng.TakeBatch(nil))
+			n.settle()
+		})
+	}
 	return true
 }
+
+// batchDelay is how long a member takes to send a batch of attempts. It is far longer than in the transport, so that
+// routes and leaders can change meanwhile.
+const batchDelay = 5 * time.Millisecond
 
 // offerAttempt passes a proposal that a peer forwarded for one specific term to raft. As in the
 // transport, a member that was paused first processes its other pending input, so raft may have

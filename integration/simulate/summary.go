@@ -89,6 +89,7 @@ func (s *Summary) add(r *Report) {
 	z.Confirmations += r.Confirmations
 	z.Retries += r.Retries
 	z.DropRetries += r.DropRetries
+	z.Batches += r.Batches
 
 	z.Views += r.Views
 	z.SyntheticFrames += r.SyntheticFrames

@@ -45,6 +45,8 @@ type Proposals struct {
 	fullUntil perPeer[time.Duration]
 	// latest is the last proposal for each peer, with Config.OrderProposals.
 	latest perPeer[predecessor]
+	// batch holds the first copies that wait to share a send, oldest first; see addToBatch.
+	batch []Frame
 
 	// The state of a receiver.
 	received  perPeer[incarnations]
