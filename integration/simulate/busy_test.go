@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
-// busyConfig returns a run with so many clients that attempts are batched, and reads wait for the next question.
+// busyConfig returns a run with so many clients that attempts are batched, and reads gather others.
 func busyConfig(seed uint64) Config {
 	cfg := Config{
 		Seed:      seed,
@@ -42,9 +42,9 @@ func TestInvariantsHoldAtBusyMembers(t *testing.T) {
 		if r.Failed() {
 			t.Errorf("seed %d: %v", seed+1, r.Failures)
 		}
-		if r.Batches == 0 || r.QuorumReads == 0 || r.Retries == 0 {
-			t.Errorf("seed %d: %d batches, %d quorum reads and %d retries, want some of each",
-				seed+1, r.Batches, r.QuorumReads, r.Retries)
+		if r.Batches == 0 || r.GatheredReads == 0 || r.Retries == 0 {
+			t.Errorf("seed %d: %d batches, %d gathered reads and %d retries, want some of each",
+				seed+1, r.Batches, r.GatheredReads, r.Retries)
 		}
 	}
 }

@@ -43,10 +43,28 @@ func (n *node) read(call *call) bool {
 		return true
 	}
 
+	if r.Gathers {
+		n.gather(r)
+	}
+
 	n.reads = append(n.reads, r)
 	n.stepReads()
 	n.settle()
 	return true
+}
+
+// gather asks the question of r soon, but now and then so late that the engine has asked it first.
+func (n *node) gather(r *read) {
+	n.c.report.GatheredReads++
+
+	delay := 100 * time.Microsecond
+	if r.call.number%16 == 0 {
+		delay = 20 * time.Millisecond
+	}
+	n.sim.After(delay, func() {
+		n.features.Reads.Ask(n.instant(), r.Question)
+		n.settle()
+	})
 }
 
 // readStates passes raft's read indexes to the reads that requested them.

@@ -86,6 +86,7 @@ func (s *Summary) add(r *Report) {
 
 	z.EarlyCommits += r.EarlyCommits
 	z.QuorumReads += r.QuorumReads
+	z.GatheredReads += r.GatheredReads
 	z.Confirmations += r.Confirmations
 	z.Retries += r.Retries
 	z.DropRetries += r.DropRetries

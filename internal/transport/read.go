@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"time"
 
@@ -152,6 +153,12 @@ func (q *quorumReads) begin(testsLeadership bool) *reader {
 			q.waiting = append(q.waiting, r)
 		}
 	})
+
+	if r.Gathers {
+		// The reads that are ready to run can join the question meanwhile. If there are none, this returns at once.
+		runtime.Gosched()
+		q.driver.request(func(e *engine.Engine, now endpoint.Instant) { e.Reads.Ask(now, r.Question) })
+	}
 	return r
 }
 

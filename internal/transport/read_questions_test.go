@@ -93,6 +93,20 @@ func TestReadIgnoresTheAnswerToAnEarlierQuestion(t *testing.T) {
 	})
 }
 
+// The engine would ask the second question too, but only after the millisecond for which startRead waits.
+func TestReadThatGathersOthersAsksWithoutDelay(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		tr, port := bareFollower(t)
+		startRead(t, tr)
+		first := port.last.ReadSeq
+
+		startRead(t, tr)
+		if got := port.last.ReadSeq; got != first+1 {
+			t.Errorf("published question %d, want %d", got, first+1)
+		}
+	})
+}
+
 // Peers commit early on the strength of the published position.
 func TestEntryIsPublishedOnlyOnceItIsStored(t *testing.T) {
 	peertest.Virtual(t, func(t *testing.T) {

@@ -35,6 +35,9 @@ type Reads struct {
 	nextAt   time.Duration // when the next question is due, or 0 if no read waits for it
 	answered uint64        // the newest question that a majority has answered; never decreases
 
+	// shared is true if the last read has joined another read's question.
+	shared bool
+
 	// asLeader covers the writes that this member, as the leader, had committed or offered for early commit when a
 	// row first carried the question last. It is zero until then, and if the member did not lead then.
 	asLeader leaderIndex
@@ -60,6 +63,9 @@ type voterAnswer struct {
 const (
 	// questionsAtOnce is the maximum number of questions that are asked per round trip.
 	questionsAtOnce = 8
+	// maxGatherTime is how long a question waits for Reads.Ask. A busy member has an earlier deadline anyway,
+	// whereas a shorter time would set off its timer for questions that have long been asked.
+	maxGatherTime = 10 * time.Millisecond
 	// A majority may answer with an index that is never committed, because a new leader may
 	// truncate the log. A read therefore also asks raft after two round trips, limited to the range
 	// from minQuorumWait to maxQuorumWait.
@@ -85,6 +91,9 @@ type Read struct {
 	// Question is the question that the read waits for. Output.Read will report this or a later one.
 	// It is 0 if the read uses only raft.
 	Question uint64
+	// Gathers is true if the question has not been asked yet, because further reads are likely to share it. The
+	// caller should let the reads that are ready begin, and then call Reads.Ask.
+	Gathers bool
 
 	testsLeadership bool // see Reads.Begin
 
@@ -180,7 +189,16 @@ func (q *Reads) Begin(now endpoint.Instant, testsLeadership bool) Read {
 	}
 
 	q.log.markWaiting()
-	return Read{Question: q.joinQuestion(), askAt: q.now + wait}
+	question, gathers := q.joinQuestion()
+	return Read{Question: question, Gathers: gathers, askAt: q.now + wait}
+}
+
+// Ask asks the question of a read for which Read.Gathers is true, unless it has been asked meanwhile.
+func (q *Reads) Ask(now endpoint.Instant, question uint64) {
+	q.begin(now)
+	if question > q.last {
+		q.ask()
+	}
 }
 
 // Step returns the next step of the read r, given the applied index.
@@ -246,10 +264,13 @@ func (q *Reads) votersThatCanAnswer() int {
 	return able
 }
 
-// joinQuestion returns the question that a new read must wait for, and asks it if necessary.
-func (q *Reads) joinQuestion() uint64 {
+// joinQuestion returns the question that a new read must wait for, and asks or schedules it if necessary. See
+// Read for gathers.
+func (q *Reads) joinQuestion() (question uint64, gathers bool) {
 	open := q.last != q.answered
 	earliest := q.lastAt + q.roundTrip/questionsAtOnce
+	busy := open || q.shared
+	q.shared = false
 
 	// A read must not share a question that has been sent, even if it is still open. Suppose that m2
 	// answers with index 7. While the answer travels, m1 and m2 commit entry 8, and the client that wrote
@@ -258,16 +279,22 @@ func (q *Reads) joinQuestion() uint64 {
 	switch {
 	case open && !q.lastSent:
 		// No peer has seen the question, so all its answers will be younger than this read.
-		return q.last
+		q.shared = true
+		return q.last, false
 	case q.nextAt != 0:
-		return q.last + 1
+		q.shared = true
+		return q.last + 1, false
 	case open && q.now < earliest:
 		q.nextAt = earliest
-		return q.last + 1
+		return q.last + 1, false
+	case busy:
+		// Requests arrive in bursts. If the first of a burst asked at once, the others would need another question.
+		q.nextAt = q.now + maxGatherTime
+		return q.last + 1, true
 	}
 
 	q.ask()
-	return q.last
+	return q.last, false
 }
 
 func (q *Reads) ask() {

@@ -77,6 +77,7 @@ func TestQuorumReadUsesOnlyRequestsSentAfterItBegan(t *testing.T) {
 	}
 	// The round-trip time is now known, so quorum requests are rate-limited.
 	p.read(2)
+	p.Reads.Ask(p.now(), 2)
 	p.published()
 	p.read(3)
 	p.read(3)
@@ -335,5 +336,81 @@ func TestStrictMemberReadsThroughTheLeaderAndAnswersItsPeers(t *testing.T) {
 	p.published()
 	if answers := p.positions.own.PeerReads; len(answers) != 1 {
 		t.Errorf("the row has the answers %v, want one", answers)
+	}
+}
+
+// answerQuestion delivers member 2's answer to a question, and returns the result.
+func (p *testEngine) answerQuestion(question uint64) ReadIndex {
+	p.t.Helper()
+	return p.receiveEarlyRow(2, question, wire.EarlyCommitSection{
+		Disk:      wire.DiskLog{Term: 5, First: 2, Index: 10},
+		PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: question}},
+	})
+}
+
+// expectAsked publishes the pending rows, and checks the question in the last one. With 0, none must be pending.
+func (p *testEngine) expectAsked(want uint64) {
+	p.t.Helper()
+	var s wire.EarlyCommitSection
+	rows, _ := p.published()
+	for _, row := range rows {
+		if _, err := s.Parse(row.Sections); err != nil {
+			p.t.Fatal(err)
+		}
+	}
+
+	if s.ReadSeq != want {
+		p.t.Errorf("published question %d, want %d", s.ReadSeq, want)
+	}
+}
+
+func TestReadsAtBusyMemberShareTheNextQuestion(t *testing.T) {
+	for name, end := range map[string]func(p *testEngine){
+		"the caller asks":               func(p *testEngine) { p.Reads.Ask(p.now(), 2) },
+		"the caller is late":            func(p *testEngine) { p.pass(maxGatherTime) },
+		"the last question is answered": func(p *testEngine) { p.answerQuestion(1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newFollower(t)
+			p.read(1)
+			p.expectAsked(1)
+
+			for i := range 10 {
+				if r := p.read(2); r.Gathers != (i == 0) {
+					t.Errorf("read %d: Gathers = %t, want it only for the first", i, r.Gathers)
+				}
+				p.expectAsked(0)
+			}
+			end(p)
+			p.expectAsked(2)
+
+			// The question has been sent. It is not asked again, and no later read may share it.
+			p.read(3)
+			p.Reads.Ask(p.now(), 2)
+			p.expectAsked(0)
+		})
+	}
+}
+
+func TestMemberGathersReadsOnlyWhileTheyShareQuestions(t *testing.T) {
+	p := newFollower(t)
+	for i, round := range []struct {
+		reads   int
+		gathers bool
+	}{{1, false}, {1, false}, {2, false}, {2, true}, {1, true}, {1, false}} {
+		question := uint64(i + 1)
+		r := p.read(question)
+		if r.Gathers != round.gathers {
+			t.Errorf("question %d: Gathers = %t, want %t", question, r.Gathers, round.gathers)
+		}
+		for range round.reads - 1 {
+			p.read(question)
+		}
+
+		if r.Gathers {
+			p.Reads.Ask(p.now(), question)
+		}
+		p.expectAsked(question)
+		p.answerQuestion(question)
 	}
 }
