@@ -143,14 +143,23 @@ func IsAttempt(m *raftpb.Message) bool {
 }
 
 func attemptMessage(from, to fabric.MemberID, term, serial uint64, entry *raftpb.Entry) *raftpb.Message {
-	return &raftpb.Message{
-		Type:    raftpb.MsgProp.Enum(),
-		From:    new(uint64(from)),
-		To:      new(uint64(to)),
-		Term:    &term,
-		Index:   &serial,
-		Entries: []*raftpb.Entry{entry},
+	// The message shares one allocation with the values that its fields point to.
+	s := &struct {
+		m                      raftpb.Message
+		typ                    raftpb.MessageType
+		from, to, term, serial uint64
+		entries                [1]*raftpb.Entry
+	}{
+		typ:     raftpb.MsgProp,
+		from:    uint64(from),
+		to:      uint64(to),
+		term:    term,
+		serial:  serial,
+		entries: [1]*raftpb.Entry{entry},
 	}
+
+	s.m = raftpb.Message{Type: &s.typ, From: &s.from, To: &s.to, Term: &s.term, Index: &s.serial, Entries: s.entries[:]}
+	return &s.m
 }
 
 func (r *Retries) enabled() bool { return r.cfg.ProposalID != nil }

@@ -256,3 +256,12 @@ func TestDropReportForEarlierIncarnationCausesNoRetry(t *testing.T) {
 	p.Returned(p.now(), 1, current, time.Hour)
 	p.expectLost("after its own report", LostAttempt{Tag: byte(1), Reason: RetryDropped})
 }
+
+func TestAttemptMessageAllocatesOnce(t *testing.T) {
+	entry := entryWithID(1, 0)
+	var m *raftpb.Message
+	allocs := testing.AllocsPerRun(10, func() { m = attemptMessage(2, 1, 5, 9, entry) })
+	if allocs != 1 || !IsAttempt(m) {
+		t.Errorf("%v allocations for the message %v, want 1 for an attempt", allocs, m)
+	}
+}
