@@ -20,11 +20,8 @@ func (p *parser) priorities(root *yaml.Node, c *Cell, topology *timeline.Topolog
 
 	p.readEntries(root, "priorities", c, func(group, value string) error {
 		priority, err := strconv.Atoi(canonical(value))
-		if err != nil {
-			return fmt.Errorf("%q is not an integer", value)
-		}
-		if err := placement.CheckPriority(group, priority); err != nil {
-			return err
+		if err != nil || placement.CheckPriority(group, priority) != nil {
+			return fmt.Errorf("%q: use an integer from %d to %d", value, placement.MinPriority, placement.MaxPriority)
 		}
 
 		for name := range strings.SplitSeq(string(topology.Resolve(timeline.Target(group))), "+") {
