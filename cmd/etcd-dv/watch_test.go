@@ -6,6 +6,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
@@ -208,22 +209,25 @@ func TestQueuedEventsOfCanceledWatchAreNotKept(t *testing.T) {
 	})
 }
 
-func TestWatchAtAPastRevisionIsHurriedAfterItsAnnouncement(t *testing.T) {
-	inBothModes(t, func(t *testing.T, s *etcdserver.EtcdServer, fixed bool) {
-		first := put(t, s, "key", 100<<10)
-		put(t, s, "key", 100<<10)
+// Ticks are at least 100 ms apart, so etcd never serves two watches in sequence within half of that. A slow machine only
+// makes the patched server need more attempts.
+func TestWatchAtAPastRevisionIsServedBetweenTicks(t *testing.T) {
+	restoreSettings(t)
+	if err := etcdhook.Configure(etcdhook.Settings{Mode: etcdhook.ModeRequire}); err != nil {
+		t.Fatal(err)
+	}
+	s := startEmbedded(t, 1)[0]
+	<-s.ReadyNotify()
 
-		// Only a hurried batch ends before the second event. A tick can serve a watch before that happens.
-		attempts := map[bool]int{true: 100, false: 2}[fixed]
-		hurried := false
-		for i := 0; i < attempts && !hurried; i++ {
-			stream := openWatchStream(t, s)
-			stream.create(&pb.WatchCreateRequest{Key: []byte("key"), StartRevision: first})
-			<-stream.responses
-			hurried = len((<-stream.responses).Events) == 1
+	revision := put(t, s, "key", 1)
+	stream := openWatchStream(t, s)
+	poll.Until(t, "two watches were served between two ticks", func() bool {
+		began := time.Now()
+		for range 2 {
+			stream.create(&pb.WatchCreateRequest{Key: []byte("key"), StartRevision: revision})
+			for len((<-stream.responses).Events) == 0 {
+			}
 		}
-		if hurried != fixed {
-			t.Errorf("a watch was hurried: %t", hurried)
-		}
+		return time.Since(began) < 50*time.Millisecond
 	})
 }

@@ -57,7 +57,7 @@ var storageHooks = []hook{
 	},
 	{
 		name:    "catch-up-watcher-field",
-		purpose: "A watcher records whether it may be served ahead of etcd's pace, and how often it was.",
+		purpose: "A watcher records whether it may be served ahead of etcd's pace.",
 		flag:    modeOff,
 		pkg:     "storage/mvcc",
 		in:      "watcher",

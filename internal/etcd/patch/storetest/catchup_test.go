@@ -197,20 +197,22 @@ func TestReplayDoesNotWaitForOneLongScanAfterAnother(t *testing.T) {
 	})
 }
 
-func TestHurriedBatchesBeginSmall(t *testing.T) {
+func TestLargeFirstBatchWaitsForTheTickAndStaysWhole(t *testing.T) {
 	withHistory(t, func(t *testing.T, _, s *subject) {
-		for range 20 {
+		for range 30 {
 			s.Put(quietKey, make([]byte, 64<<10), lease.NoLease)
 		}
 		c := s.connect(t)
 		defer c.Close()
 
 		w := c.watch(quietKey, nil, 102)
-		for _, want := range []int{1, 1 + 2, 1 + 2 + 4, 1 + 2 + 4 + 8, 20} {
-			if c.receive(time.Minute); len(w.events) != want {
-				t.Fatalf("the watcher has %d events, want %d", len(w.events), want)
-			}
+		if waited := c.await(w, 1); waited != etcdsPace || len(w.events) != 10 {
+			t.Errorf("got %d events after %v, want a full batch at the tick", len(w.events), waited)
 		}
+		if waited := c.await(w, 30); waited > etcdsPace/2 {
+			t.Errorf("the further batches took %v", waited)
+		}
+		w.expect(t, between(102, 131)...)
 	})
 }
 

@@ -38,11 +38,11 @@ func forWatchSeeds(t *testing.T, test func(*comparison)) {
 	}
 }
 
-// value returns a value that is sometimes large enough to end a hurried batch.
+// value returns a value that is sometimes so large that a few make a batch wait for the tick.
 func value(random *rand.Rand) []byte {
 	v := fmt.Append(nil, random.IntN(100))
-	if random.IntN(30) == 0 {
-		v = append(v, make([]byte, 70<<10)...)
+	if random.IntN(20) == 0 {
+		v = append(v, make([]byte, 100<<10)...)
 	}
 	return v
 }

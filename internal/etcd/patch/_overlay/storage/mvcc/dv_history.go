@@ -19,21 +19,19 @@ const dvHistoryStep = 256
 type dvNeed struct {
 	watcher *watcher
 	from    int64 // the first revision that it lacks
-	room    int   // the bytes of keys and values after which its batch takes no further revision
+	room    int   // for further keys and values, in bytes; if it is negative, the batch must not be sent
 	batch   eventBatch
 }
 
-// add adds an event to the batch, and returns false if that is full instead.
+// add adds an event to the batch, and reports whether the watcher needs more.
 func (n *dvNeed) add(event *mvccpb.Event) bool {
-	if revision := event.Kv.ModRevision; n.room <= 0 && revision > n.batch.evs[len(n.batch.evs)-1].Kv.ModRevision {
-		n.batch.moreRev = revision
-		return false
-	}
-
 	// Each watcher needs its own copy, to which its stream may add the previous value.
 	n.batch.add(&mvccpb.Event{Type: event.Type, Kv: event.Kv})
+	if n.batch.moreRev != 0 {
+		return false
+	}
 	n.room -= len(event.Kv.Key) + len(event.Kv.Value)
-	return n.batch.moreRev == 0
+	return n.room >= 0
 }
 
 // A dvHistoryScan reads the next batch of events for each of some watchers. It skips the revisions that none of them

@@ -7,12 +7,10 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 )
 
-// A watcher's first hurried batch ends after dvFirstBatchBytes, and that limit doubles up to dvMaxDoublings times. A
-// client that does not read thus holds little more than with etcd, whose passes share their records among more watchers.
-const (
-	dvFirstBatchBytes = 64 << 10
-	dvMaxDoublings    = 8
-)
+// dvMaxFirstBytes is the size of the keys and values beyond which a watcher's first batch waits for the tick. Nothing
+// shows yet that its client reads, and a tick shares the records among more watchers. A shorter batch would not do,
+// because some clients expect the whole history in one response.
+const dvMaxFirstBytes = 256 << 10
 
 // A dvPass sends some lagging watchers their next batch of events, as syncWatchers does. Writes do not wait for its
 // scan of the history, but only for that of the last revisions.
@@ -28,7 +26,7 @@ type dvPass struct {
 	lagging  int           // the unsynced watchers after the pass, selected or not
 	leftOut  bool          // more were selected than one pass takes
 	replays  bool          // the pass has seen a watcher whose last batch was full
-	served   bool          // some watcher has advanced
+	served   bool          // some watcher was dealt with
 	finished bool          // some watcher is no longer unsynced
 	worked   time.Duration // the time of the pass, without its waits for the store's locks
 
@@ -90,7 +88,7 @@ func (p *dvPass) choose() (needs []*dvNeed) {
 
 		// Hurrying would fill the memory for a slow client, and speed up one that repeats a refused watch in a loop.
 		compacted := w.minRev < p.compactMainRev
-		if p.hurried && (len(w.ch) > 0 || compacted || !w.dv.announced.Load()) {
+		if p.hurried && (len(w.ch) > 0 || compacted || !w.dv.announced.Load() || w.dv.awaitsTick) {
 			continue
 		}
 
@@ -108,10 +106,8 @@ func (p *dvPass) choose() (needs []*dvNeed) {
 			}
 		case w.minRev > p.currentRev: // Restore makes every watcher lag.
 			p.markSynced(w)
-		case p.hurried:
-			room := dvFirstBatchBytes << min(w.dv.hurried, dvMaxDoublings)
-			needs = append(needs, &dvNeed{watcher: w, from: w.minRev, room: room})
-			w.dv.hurried++
+		case p.hurried && w.minRev == w.startRev:
+			needs = append(needs, &dvNeed{watcher: w, from: w.minRev, room: dvMaxFirstBytes})
 		default:
 			needs = append(needs, &dvNeed{watcher: w, from: w.minRev, room: math.MaxInt})
 		}
@@ -174,6 +170,10 @@ func (p *dvPass) deliver() {
 			continue
 		}
 		p.served = true
+		w.dv.awaitsTick = need.room < 0
+		if w.dv.awaitsTick {
+			continue
+		}
 		w.minRev = max(need.from, p.scan.next)
 
 		batch := &need.batch
@@ -181,8 +181,6 @@ func (p *dvPass) deliver() {
 		if w.dv.replaying {
 			w.minRev = batch.moreRev
 			p.replays = true
-		} else {
-			w.dv.hurried = 0
 		}
 
 		if len(batch.evs) > 0 {

@@ -9,9 +9,9 @@ import (
 
 // A dvWatcher is the state that the patch adds to a watcher. The store's lock guards all but announced.
 type dvWatcher struct {
-	announced atomic.Bool
-	hurried   int  // how many batches it has got ahead of etcd's pace since it began to lag
-	replaying bool // its last batch was full
+	announced  atomic.Bool
+	awaitsTick bool // its first batch is too large to be hurried
+	replaying  bool // its last batch was full
 }
 
 // NewWatchStream implements Watchable.
