@@ -76,7 +76,8 @@ func run(ctx context.Context, args []string) error {
 
 	r, err := patch.Generate(ctx, o.Options)
 	if r.Ignored != "" {
-		fmt.Fprintf(os.Stderr, "etcd-dv-patch: warning: %s\nContinuing because of -ignore-pins.\n", r.Ignored)
+		fmt.Fprintln(os.Stderr, "etcd-dv-patch: warning:", r.Ignored)
+		fmt.Fprintln(os.Stderr, "Continuing because of -ignore-pins. A fix in code that raftdv replaces has no effect.")
 	}
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ var leasePins = []pin{
 		pkg:    "etcdserver",
 		decls:  "EtcdServer.LeaseRenew EtcdServer.waitAppliedIndex applyTimeout",
 		ours:   "internal/etcd/leases/batch.go",
-		reason: "A batch is renewed without this code, and must make all its checks.",
+		reason: "Batched renewals bypass this code, so repeat a fix or a new check for them.",
 	},
 	{
 		hooks:  "lease-renewal",

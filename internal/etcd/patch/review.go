@@ -14,7 +14,9 @@ import (
 )
 
 const pinsRemedy = `These changes may be fixes that raftdv's code lacks, or may break its assumptions.
-Use the versions of etcd in raftdv's go.mod, or compare each change with the code that it names. Then:
+A fix in code that raftdv replaces has no effect until it is repeated there.
+Compare each change with the code that it names. Then:
+  - If you did not mean to change etcd, return to the versions that raftdv requires, and drop any replace directive.
   - To build regardless, pass -ignore-pins (make build PATCHFLAGS=-ignore-pins).
   - To update raftdv, adapt that code, and run "go run ./cmd/etcd-dv-patch -accept-pins".`
 
