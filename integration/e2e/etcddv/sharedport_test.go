@@ -118,3 +118,23 @@ func TestMovedClientIsAuthenticatedByItsCertificate(t *testing.T) {
 		t.Errorf("got %v for a key of another user, want %v", err, rpctypes.ErrPermissionDenied)
 	}
 }
+
+// gRPC's release in stock etcd logs nothing for such clients, but ours would.
+func TestWatchersThatDisconnectLeaveNoWarning(t *testing.T) {
+	t.Parallel()
+	c := startSharedPort(t)
+	for range 10 {
+		cli := c.newClient()
+		if r := <-cli.Watch(t.Context(), "key", clientv3.WithCreatedNotify()); !r.Created {
+			t.Fatalf("the watch was not created: %v", r.Err())
+		}
+		c.check(cli.ActiveConnection().Close())
+	}
+
+	// The member ends only after the handlers have.
+	m := c.Members()[0]
+	m.Stop()
+	if log := c.log(m); strings.Contains(log, "failed to write status") {
+		t.Errorf("the member has warned of the watchers:\n%s", log)
+	}
+}

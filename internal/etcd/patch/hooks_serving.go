@@ -111,6 +111,14 @@ var servingHooks = []hook{
 		},
 	},
 	{
+		name:    "grpc-warnings",
+		purpose: "Our newer gRPC does not warn of every client that disconnects with a stream open.",
+		flag:    modeOff,
+		pkg:     "embed",
+		in:      "Config.SetupGlobalLoggers",
+		edit:    redirect{call: "grpclog.NewLoggerV2", to: "dvhooks.NewGRPCLogger"},
+	},
+	{
 		name:    "shared-port-options",
 		purpose: "The gRPC server of a TLS port that also serves HTTP treats its own connections as net/http does.",
 		flag:    tuningOff,

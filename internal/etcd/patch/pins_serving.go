@@ -32,6 +32,13 @@ var servingPins = []pin{
 		reason: "Our interceptors must precede etcd's, and TuningOptions overrides etcd's options.",
 	},
 	{
+		hooks:  "grpc-warnings",
+		pkg:    "embed",
+		decls:  "Config.SetupGlobalLoggers",
+		ours:   "internal/etcd/grpcwarn",
+		reason: "gRPC's warnings reach the standard error through this logger, one in each write.",
+	},
+	{
 		hooks: "shared-port shared-port-options",
 		pkg:   "embed",
 		decls: "serveCtx.serve serveCtx.createMux configureHTTPServer grpcHandlerFunc accessController.ServeHTTP",

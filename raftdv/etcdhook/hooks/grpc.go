@@ -1,11 +1,14 @@
 package hooks
 
 import (
+	"io"
 	"net"
 	"net/http"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/grpclog"
 
+	"github.com/raftdv/dv/internal/etcd/grpcwarn"
 	"github.com/raftdv/dv/internal/etcd/sharedport"
 )
 
@@ -22,6 +25,14 @@ const (
 	// A call that finds none free gets a new goroutine.
 	streamWorkers = 128
 )
+
+// grpcWarnings belongs to the process, as gRPC's logger does.
+var grpcWarnings grpcwarn.Filter
+
+// NewGRPCLogger is like [grpclog.NewLoggerV2], but omits the warnings that the gRPC of etcd's release would not log.
+func NewGRPCLogger(infos, warnings, errors io.Writer) grpclog.LoggerV2 {
+	return grpclog.NewLoggerV2(infos, grpcWarnings.Writer(warnings), errors)
+}
 
 // TuningOptions returns the options that etcdhook.GRPCTuning adds to a gRPC server for clients, or nil
 // if it is off. maxRequestBytes is the size of the largest message that the server accepts.

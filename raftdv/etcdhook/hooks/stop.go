@@ -71,6 +71,7 @@ func (m *Member) CallOptions() []grpc.ServerOption {
 		}
 
 		resp, err := serve(ctx, req, info, handler)
+		grpcWarnings.CallEnded(ctx)
 		return resp, proposal.RestoreCode(err)
 	}
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(i.Stream)}

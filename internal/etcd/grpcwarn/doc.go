@@ -1,0 +1,6 @@
+// Package grpcwarn keeps gRPC from warning of every client that disconnects with a stream open.
+//
+// The release of gRPC in stock etcd warns if a connection closes before the status of a unary call is written. Since
+// version 1.84, the same warning also covers streams, so each watcher that exits would log one. Its text does not
+// name the call, so a [Filter] passes it on only if a unary call has just been abandoned.
+package grpcwarn
