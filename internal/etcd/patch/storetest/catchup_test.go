@@ -180,8 +180,9 @@ func TestReplayDoesNotWaitForOneLongScanAfterAnother(t *testing.T) {
 		c := s.connect(t)
 		defer c.Close()
 		resume := s.scans.pauseNext()
-		replay := c.watch(busyKey, nil, 1)
+		replay := c.create(busyKey, nil, 1) // A tick begins the long pass.
 		time.Sleep(time.Second)
+		c.DVAnnounce(replay.id)
 
 		later := s.connect(t)
 		defer later.Close()

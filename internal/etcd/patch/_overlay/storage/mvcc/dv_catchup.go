@@ -68,7 +68,7 @@ func (c *dvCatchUp) run(woken chan struct{}) {
 		switch {
 		case !p.replays:
 			replaysUntil = time.Time{}
-		case !p.onlyReplays && p.worked > watchResyncPeriod:
+		case !p.hurried && !p.onlyReplays && p.worked > watchResyncPeriod: // Every watcher has just had its turn.
 			replaysUntil = time.Now().Add(p.worked)
 		}
 

@@ -25,7 +25,8 @@ func (s *DVStore) NewWatchStream() WatchStream { return s.dvCatchUp.NewWatchStre
 // A dvWatchStream is a stream of a store that has a dvCatchUp.
 //
 // A client that chooses the IDs of its watchers may reuse one while events of the earlier watcher are queued, and etcd
-// then confuses the two. Hurrying would make that more likely, so such a stream behaves like etcd's.
+// then confuses the two. Hurrying would make that more likely, so from the first such ID on, the stream's
+// new watchers are served as by etcd.
 type dvWatchStream struct {
 	WatchStream
 	catchUp *dvCatchUp
