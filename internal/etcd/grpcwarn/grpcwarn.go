@@ -9,7 +9,7 @@ import (
 )
 
 // closedConnection is the part of gRPC's warning that says what has happened.
-const closedConnection = `failed to write status: connection error: desc = "transport is closing"`
+const closedConnection = `Server.processRPC failed to write status: connection error: desc = "transport is closing"`
 
 // maxDelay bounds the time from the end of a call's handler to gRPC's warning about it.
 const maxDelay = time.Second
@@ -17,13 +17,27 @@ const maxDelay = time.Second
 // A Filter decides which of gRPC's warnings are logged. The zero value is ready to use, and it is safe for
 // concurrent use.
 type Filter struct {
-	abandoned atomic.Pointer[time.Time] // when a unary call last ended without its client
+	streamEnded moment
+	abandoned   moment // a unary call has ended without its client
 }
+
+// A moment records when something last happened.
+type moment struct{ at atomic.Pointer[time.Time] }
+
+func (m *moment) set() { m.at.Store(new(time.Now())) }
+
+func (m *moment) isRecent() bool {
+	at := m.at.Load()
+	return at != nil && time.Since(*at) <= maxDelay
+}
+
+// StreamEnded must be called after the handler of each stream has returned.
+func (f *Filter) StreamEnded() { f.streamEnded.set() }
 
 // CallEnded must be called with the context of each unary call, after its handler has returned.
 func (f *Filter) CallEnded(ctx context.Context) {
 	if ctx.Err() != nil {
-		f.abandoned.Store(new(time.Now()))
+		f.abandoned.set()
 	}
 }
 
@@ -37,9 +51,8 @@ type writer struct {
 }
 
 func (w writer) Write(warning []byte) (int, error) {
-	last := w.filter.abandoned.Load()
-	mayBeUnary := last != nil && time.Since(*last) <= maxDelay
-	if !mayBeUnary && bytes.Contains(warning, []byte(closedConnection)) {
+	aboutStream := w.filter.streamEnded.isRecent() && !w.filter.abandoned.isRecent()
+	if aboutStream && bytes.Contains(warning, []byte(closedConnection)) {
 		return len(warning), nil
 	}
 	return w.out.Write(warning)

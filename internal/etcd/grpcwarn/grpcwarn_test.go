@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestClosedConnectionIsLoggedOnlyAfterAnAbandonedUnaryCall(t *testing.T) {
+func TestClosedConnectionIsOmittedOnlyIfItMustConcernAStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var f Filter
 		expect := func(when, warning string, want bool) {
@@ -23,16 +23,24 @@ func TestClosedConnectionIsLoggedOnlyAfterAnAbandonedUnaryCall(t *testing.T) {
 			}
 		}
 
+		expect("at first", closedConnection, true)
+
 		ctx, abandon := context.WithCancel(t.Context())
 		f.CallEnded(ctx)
-		expect("after a completed call", closedConnection, false)
-		expect("after a completed call", "failed to write status: another cause", true)
+		f.StreamEnded()
+		expect("after a stream", closedConnection, false)
+		expect("after a stream", strings.Replace(closedConnection, "processRPC", "handleStream", 1), true)
+
+		time.Sleep(2 * maxDelay)
+		expect("much later", closedConnection, true)
 
 		abandon()
 		f.CallEnded(ctx)
-		expect("after an abandoned call", closedConnection, true)
+		f.StreamEnded()
+		expect("after an abandoned call and a stream", closedConnection, true)
 
 		time.Sleep(2 * maxDelay)
-		expect("much later", closedConnection, false)
+		f.StreamEnded()
+		expect("after a much later stream", closedConnection, false)
 	})
 }

@@ -55,7 +55,8 @@ func TestEveryPinIsDocumented(t *testing.T) {
 
 // transparentHooks lists the hooks that look as if they replaced code, but always run etcd's own and assume nothing of it.
 var transparentHooks = []string{
-	"client-listener", "grpc-warnings",  // wraps a net.Listener
+	"client-listener",  // wraps a net.Listener
+	"grpc-warnings",    // calls NewLoggerV2 with a wrapped writer
 	"lease-checkpoint", // adds a condition to ensureLeadership
 	"peer-handler",     // passes the result of newPeerHandler on
 	"publish",          // calls raftRequest with a derived context

@@ -29,7 +29,7 @@ const (
 // grpcWarnings belongs to the process, as gRPC's logger does.
 var grpcWarnings grpcwarn.Filter
 
-// NewGRPCLogger is like [grpclog.NewLoggerV2], but omits the warnings that the gRPC of etcd's release would not log.
+// NewGRPCLogger is like [grpclog.NewLoggerV2], but omits the warning that a stream's connection has closed.
 func NewGRPCLogger(infos, warnings, errors io.Writer) grpclog.LoggerV2 {
 	return grpclog.NewLoggerV2(infos, grpcWarnings.Writer(warnings), errors)
 }

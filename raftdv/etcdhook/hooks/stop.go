@@ -74,7 +74,11 @@ func (m *Member) CallOptions() []grpc.ServerOption {
 		grpcWarnings.CallEnded(ctx)
 		return resp, proposal.RestoreCode(err)
 	}
-	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(i.Stream)}
+	stream := func(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+		defer grpcWarnings.StreamEnded()
+		return i.Stream(srv, ss, info, handler)
+	}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
 }
 
 // Drain waits for the running requests of clients, or until ctx is done, and then ends the streams that
