@@ -8,6 +8,9 @@ import "github.com/raftdv/dv/internal/core/wire"
 const (
 	// busyAttempts is the number of open attempts beyond which further ones are batched.
 	busyAttempts = 4
+	// overloadAttempts is the number beyond which they are not batched either. Batches would then only move the queue
+	// to the leader's apply loop, whose backlog makes etcd refuse writes.
+	overloadAttempts = 128
 	// maxBatchedAttempts is the number of attempts at which a batch is sent without waiting for the caller.
 	maxBatchedAttempts = 64
 	// maxBatchableBytes is the size of the largest attempt that is batched. Larger ones fill several datagrams.
@@ -28,7 +31,7 @@ func (q *Proposals) addToBatch(f Frame, dst []Frame) []Frame {
 // mayWait reports whether the attempt in f may wait for others.
 func (q *Proposals) mayWait(f *Frame) bool {
 	// Ordered proposals are submitted one at a time, so no other would join.
-	if q.cfg.OrderProposals || len(q.retries.open) <= busyAttempts {
+	if q.cfg.OrderProposals || len(q.retries.open) <= busyAttempts || len(q.retries.open) > overloadAttempts {
 		return false
 	}
 

@@ -113,6 +113,16 @@ func TestFullBatchIsSentAtOnce(t *testing.T) {
 	}
 }
 
+func TestOverloadedFollowerBatchesNothing(t *testing.T) {
+	p := newBusyFollower(t)
+	for open := busyAttempts + 3; open <= overloadAttempts+2; open++ {
+		p.Proposals.TakeBatch(nil)
+		if sent := p.forward(byte(open), 1); (sent != nil) != (open > overloadAttempts) {
+			t.Fatalf("with %d attempts open, sent %v", open, sent)
+		}
+	}
+}
+
 // The retry may already be committed when the batch is sent, so the new leader must not append the batch too.
 func TestBatchedAttemptKeepsItsTermAndLeader(t *testing.T) {
 	p := newBusyFollower(t)
