@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestClosedConnectionIsOmittedOnlyIfItMustConcernAStream(t *testing.T) {
+func TestClosedConnectionIsOmittedOnlyAfterAStreamAndNoAbandonedCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var f Filter
 		expect := func(when, warning string, want bool) {

@@ -180,14 +180,20 @@ func TestReplayDoesNotWaitForOneLongScanAfterAnother(t *testing.T) {
 		c := s.connect(t)
 		defer c.Close()
 		resume := s.scans.pauseNext()
-		replay := c.create(busyKey, nil, 1) // A tick begins the long pass.
+		replay := c.watch(busyKey, nil, 1)
 		time.Sleep(time.Second)
-		c.DVAnnounce(replay.id)
+		resume()
+
+		// The long pass was hurried, so a tick comes first.
+		time.Sleep(etcdsPace * 3 / 2)
+		if batches := len(c.Chan()); batches != 2 {
+			t.Fatalf("the replay has got %d batches, want one from each pass", batches)
+		}
 
 		later := s.connect(t)
 		defer later.Close()
 		later.watch(quietKey, nil, 1)
-		resume()
+		synctest.Wait()
 
 		c.await(replay, 50)
 		if later.RequestProgressAll() {

@@ -48,14 +48,14 @@ func (c *dvCatchUp) wake() {
 func (c *dvCatchUp) run(woken chan struct{}) {
 	tick := time.Now() // when etcd's loop would next serve every watcher
 	idle := true
-	var replaysUntil time.Time
+	var window dvReplayWindow
 	for poll := dvMinPoll; ; {
 		if missed := time.Since(tick); idle && missed >= 0 {
 			tick = tick.Add(missed.Truncate(watchResyncPeriod) + watchResyncPeriod)
 		}
 
 		now := time.Now()
-		p := dvPass{dvCatchUp: c, distant: woken == c.far, hurried: now.Before(tick), onlyReplays: now.Before(replaysUntil)}
+		p := dvPass{dvCatchUp: c, distant: woken == c.far, hurried: now.Before(tick), onlyReplays: now.Before(window.until)}
 		p.run()
 		idle = p.lagging == 0
 
@@ -64,14 +64,7 @@ func (c *dvCatchUp) run(woken chan struct{}) {
 			tick = time.Now().Add(watchResyncPeriod)
 		}
 
-		// Writes continue during a long scan, so a watcher that got only one batch for each could fall behind for good.
-		switch {
-		case !p.replays:
-			replaysUntil = time.Time{}
-		case !p.hurried && !p.onlyReplays && p.worked > watchResyncPeriod: // Every watcher has just had its turn.
-			replaysUntil = time.Now().Add(p.worked)
-		}
-
+		window.note(&p)
 		if p.served {
 			if !idle {
 				c.wake() // The next pass may belong to either loop.
@@ -93,5 +86,32 @@ func (c *dvCatchUp) run(woken chan struct{}) {
 		case <-c.stopc:
 			return
 		}
+	}
+}
+
+// A dvReplayWindow gives the watchers with full batches a loop to themselves after a long scan, for as long as that
+// has taken. Writes continue during a scan, so a watcher that got only one batch for each could fall behind for good.
+type dvReplayWindow struct {
+	owed  time.Duration
+	until time.Time
+}
+
+// note records a pass that has ended.
+func (w *dvReplayWindow) note(p *dvPass) {
+	if !p.replays {
+		*w = dvReplayWindow{}
+		return
+	}
+	if p.onlyReplays {
+		return
+	}
+
+	if p.worked > watchResyncPeriod {
+		w.owed += p.worked
+	}
+
+	// Only a tick opens a window, or the watchers that cannot be hurried might never get their turn.
+	if !p.hurried {
+		*w = dvReplayWindow{until: time.Now().Add(w.owed)}
 	}
 }
