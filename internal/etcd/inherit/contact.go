@@ -64,6 +64,12 @@ func (f *following) answered(m *raftpb.Message) {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
+	// A Ready lists the responses to appends last, so one can follow the vote requests of a later term.
+	if f.contact != nil && m.GetTerm() <= f.contact.term {
+		return
+	}
+
 	f.leader = types.ID(m.GetTo())
 	f.term = m.GetTerm()
 	f.heardAt = time.Now()
