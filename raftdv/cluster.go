@@ -24,14 +24,13 @@ import (
 // A cluster tracks what a Node knows of the members: raft's configuration, its epoch, and the
 // members' URLs. The epoch is the index of the last configuration change, or 0 if that is unknown.
 type cluster struct {
-	self          uint64
-	net           mesh.Config
-	fallback      bool                              // Config.Fallback, with which a member needs no URL
-	replayed      uint64                            // index up to which raft replays old configurations
-	published     atomic.Pointer[transport.Members] // the configuration that the transport uses
-	changeApplied chan struct{}                     // signaled when pending shrinks
-	urlsChanged   chan struct{}                     // signaled when given or readmitted changes
-	connected     map[uint64]string                 // the transport's peers; owned by Node.run
+	self        uint64
+	net         mesh.Config
+	fallback    bool                              // Config.Fallback, with which a member needs no URL
+	replayed    uint64                            // index up to which raft replays old configurations
+	published   atomic.Pointer[transport.Members] // the configuration that the transport uses
+	urlsChanged chan struct{}                     // signaled when given or readmitted changes
+	connected   map[uint64]string                 // the transport's peers; owned by Node.run
 
 	mu      sync.Mutex // guards the fields below
 	dir     *stateDir
@@ -72,18 +71,17 @@ func openCluster(self uint64, cfg *Config, pos position) (*cluster, error) {
 	}
 
 	c := &cluster{
-		self:          self,
-		net:           net,
-		fallback:      cfg.Fallback,
-		replayed:      pos.commit,
-		changeApplied: make(chan struct{}, 1),
-		urlsChanged:   make(chan struct{}, 1),
-		dir:           dir,
-		conf:          pos.conf,
-		epoch:         dir.epochAt(pos.applied, pos.conf),
-		changed:       true,
-		given:         map[uint64]string{},
-		readmitted:    map[uint64]bool{},
+		self:        self,
+		net:         net,
+		fallback:    cfg.Fallback,
+		replayed:    pos.commit,
+		urlsChanged: make(chan struct{}, 1),
+		dir:         dir,
+		conf:        pos.conf,
+		epoch:       dir.epochAt(pos.applied, pos.conf),
+		changed:     true,
+		given:       map[uint64]string{},
+		readmitted:  map[uint64]bool{},
 	}
 	for id, url := range net.Peers {
 		c.given[uint64(id)] = url
@@ -331,8 +329,15 @@ func (c *cluster) nextChange() uint64 {
 	return c.pending[0].index
 }
 
+// confState returns raft's configuration.
+func (c *cluster) confState() *raftpb.ConfState {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return proto.CloneOf(c.conf)
+}
+
 // apply implements Node.ApplyConfChange. It returns a configuration even if it fails.
-func (c *cluster) apply(cc *raftpb.ConfChangeV2, r raft.Node) (*raftpb.ConfState, error) {
+func (c *cluster) apply(cc *raftpb.ConfChangeV2, r *raft.RawNode) (*raftpb.ConfState, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -344,9 +349,6 @@ func (c *cluster) apply(cc *raftpb.ConfChangeV2, r raft.Node) (*raftpb.ConfState
 
 	next := c.pending[0]
 	conf := r.ApplyConfChange(cc)
-	if conf == nil { // Raft has stopped.
-		return proto.CloneOf(c.conf), nil
-	}
 
 	// The URL comes from the committed change, because the program's copy need not have a Context.
 	// It counts only if the program has accepted the member.
@@ -359,7 +361,6 @@ func (c *cluster) apply(cc *raftpb.ConfChangeV2, r raft.Node) (*raftpb.ConfState
 	}
 
 	c.pending = c.pending[1:]
-	chans.Signal(c.changeApplied)
 	return conf, nil
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // Step passes a message that the program's own transport has received to raft, and keeps m, as
-// raft.Node.Step does. It does not wait for the Ready loop, except that a proposal blocks while there is
+// raft.Node.Step does. It does not wait for the Ready loop, except that a proposal may block while there is
 // no leader. The Node trusts m.From, so the program must authenticate the sender.
 //
 // Step returns an error unless Config.Fallback is set, if the node has stopped, or if no correct member

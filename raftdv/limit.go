@@ -17,7 +17,7 @@ type uncommittedLimit struct {
 	mu       sync.Mutex // guards the fields below
 	leads    bool
 	appended uint64 // bytes of data that the Readys of this leadership have appended but not committed
-	admitted uint64 // bytes of data that were admitted since the last Ready
+	admitted uint64 // bytes of data that were held back from the last Ready, or admitted since
 }
 
 // admit reports whether size bytes of data may be proposed, and counts them if so. Like raft, it always
@@ -52,8 +52,9 @@ func (l *uncommittedLimit) cancel(size uint64) {
 	l.admitted -= min(size, l.admitted)
 }
 
-// observe updates the count from rd. An admitted proposal that rd lacks is counted again when it is appended.
-func (l *uncommittedLimit) observe(rd *raft.Ready) {
+// observe updates the count from rd, and from the bytes of the attempts that were held back from it. Any other
+// admitted proposal that rd lacks is counted again when it is appended.
+func (l *uncommittedLimit) observe(rd *raft.Ready, held uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -61,7 +62,7 @@ func (l *uncommittedLimit) observe(rd *raft.Ready) {
 		l.leads = rd.RaftState == raft.StateLeader
 		l.appended = 0
 	}
-	l.admitted = 0
+	l.admitted = held
 	l.appended += dataSize(rd.Entries)
 	l.appended -= min(dataSize(rd.CommittedEntries), l.appended)
 }

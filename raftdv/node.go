@@ -29,13 +29,14 @@ type Node struct {
 	cfg       Config
 	storage   raft.Storage
 	logger    *slog.Logger // for the failure that stops the node, and for raft if it has no logger
-	raft      raft.Node
+	raft      *rawNode
 	transport *transport.Transport
 	cluster   *cluster
 	reads     reads
 	snapshots snapshots
 	limit     uncommittedLimit
 	outbox    outbox
+	pacer     pacer
 
 	ctx    context.Context // its cause is the result of Err
 	cancel context.CancelCauseFunc
@@ -44,10 +45,11 @@ type Node struct {
 
 	ready       chan raft.Ready
 	advanced    chan struct{}
-	outstanding atomic.Pointer[raft.Ready] // the Ready for which Advance is due, or nil
-	offered     timing.Instant             // when that Ready was offered to the program
-	readmitted  chan struct{}              // signaled when a removed member has been readmitted
-	catchingUp  chan struct{}              // holds a value while catchUp runs
+	offering    sync.Mutex     // guards outstanding, and each send on ready
+	outstanding *raft.Ready    // the Ready for which Advance is due, or nil
+	offered     timing.Instant // when that Ready was offered to the program
+	readmitted  chan struct{}  // signaled when a removed member has been readmitted
+	catchingUp  chan struct{}  // holds a value while catchUp runs
 
 	// After the start, only the goroutine of Node.run writes the fields below.
 	leader    atomic.Pointer[leadership]
@@ -98,23 +100,24 @@ func (e *RollbackError) Error() string { return (*transport.RollbackError)(e).Er
 // belongs to another member, if the member has lost its log, or if it cannot listen.
 // cfg.Network.Listener is closed then.
 func StartNode(c *raft.Config, peers []raft.Peer, cfg Config) (*Node, error) {
-	return start(c, peers, cfg, func(c *raft.Config) raft.Node { return raft.StartNode(c, peers) })
+	return start(c, peers, cfg, true)
 }
 
 // RestartNode starts a member from c.Storage, like raft.RestartNode. With an empty Storage, it starts
 // a member that joins an existing cluster. The errors are those of [StartNode].
 func RestartNode(c *raft.Config, cfg Config) (*Node, error) {
-	return start(c, nil, cfg, raft.RestartNode)
+	return start(c, nil, cfg, false)
 }
 
-func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Config) raft.Node) (*Node, error) {
+func start(c *raft.Config, peers []raft.Peer, cfg Config, bootstrap bool) (*Node, error) {
 	n := &Node{
 		cfg:       cfg.withDefaults(c),
 		storage:   c.Storage,
 		logger:    cmp.Or(cfg.Network.Logger, slog.Default()),
 		done:      make(chan struct{}),
-		ready:     make(chan raft.Ready),
-		advanced:  make(chan struct{}),
+		ready:     make(chan raft.Ready, 1),
+		advanced:  make(chan struct{}, 1),
+		pacer:     newPacer(),
 		snapshots: snapshots{received: make(chan receivedSnapshot)},
 		reached:   wait.NewTimeList(),
 
@@ -131,7 +134,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 	}
 
 	failures := make(chan error, 1)
-	if err := n.open(*c, peers, newRaft, failures); err != nil {
+	if err := n.open(*c, peers, bootstrap, failures); err != nil {
 		n.cancel(err)
 		if l := cfg.Network.Listener; l != nil {
 			l.Close()
@@ -147,7 +150,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 }
 
 // open locks the directory and starts raft and the transport. If it fails, the caller must call release.
-func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config) raft.Node, failures chan error) error {
+func (n *Node) open(c raft.Config, peers []raft.Peer, bootstrap bool, failures chan error) error {
 	pos, err := n.openStorage(&c, peers)
 	if err != nil {
 		return fmt.Errorf("raftdv: %w", err)
@@ -163,7 +166,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 		c.MaxUncommittedEntriesSize = 0
 	}
 	c.Storage = wire.Placeholders{Storage: n.storage}
-	n.raft, err = startRaft(&c, newRaft)
+	n.raft, err = newRawNode(&c, peers, bootstrap, n.ctx.Done())
 	if err != nil {
 		return fmt.Errorf("raftdv: %w", err)
 	}
@@ -178,6 +181,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	cfg.Members = n.cluster.members
 	cfg.Log = n.storage
 	cfg.Health = &transport.HealthConfig{Program: (*healthProgram)(n)}
+	cfg.QueuesAttempts = true
 	cfg.MaxRetryBytes = n.limit.max
 	cfg.ReceiveSnapshot = n.receiveSnapshot
 	cfg.IgnoreRollbacks = n.cfg.DisableRollbackDetection
@@ -188,6 +192,9 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 		return pos.term, pos.lastTerm, pos.lastIndex
 	}
 	n.transport, err = transport.Open(fabric.MemberID(c.ID), n.cfg.Dir, cfg, (*receiver)(n), failures)
+	n.raft.stepAttempts = func(attempts []*raftpb.Message) {
+		n.transport.StepAttempts(attempts, c.MaxSizePerMsg, n.raft.step)
+	}
 	return err
 }
 
@@ -215,16 +222,6 @@ func (n *Node) openStorage(c *raft.Config, peers []raft.Peer) (position, error) 
 			"to start a new cluster, move the directories of all members away", n.cfg.Dir)
 	}
 	return pos, nil
-}
-
-// startRaft calls newRaft, and converts the panic by which raft rejects its arguments to an error.
-func startRaft(c *raft.Config, newRaft func(*raft.Config) raft.Node) (_ raft.Node, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("start raft: %v", p)
-		}
-	}()
-	return newRaft(c), nil
 }
 
 // A position describes a member's storage at its start.
@@ -293,10 +290,6 @@ func (n *Node) supervise(failures <-chan error) {
 
 // release stops whatever open has started. n.ctx must be done.
 func (n *Node) release() {
-	// Raft stops first, which releases the goroutines that are blocked in its methods.
-	if n.raft != nil {
-		n.raft.Stop()
-	}
 	n.reads.wait()
 	n.wg.Wait()
 
@@ -370,7 +363,8 @@ func (n *Node) TransferLeadership(ctx context.Context, lead, transferee uint64) 
 // ForgetLeader makes a follower forget its leader, as raft.Node.ForgetLeader does.
 func (n *Node) ForgetLeader(ctx context.Context) error { return n.raft.ForgetLeader(ctx) }
 
-// Status returns raft's status, which is the zero value once the node has stopped.
+// Status returns raft's status, which is the zero value once the node has stopped. It waits for raft, so neither
+// raft.Config.Storage nor a logger may call it.
 func (n *Node) Status() raft.Status { return n.raft.Status() }
 
 // A receiver is the view of a Node that the transport calls.
@@ -381,9 +375,13 @@ func (r *receiver) Process(ctx context.Context, m *raftpb.Message) error {
 		return (*Node)(r).offerSnapshot(ctx, m)
 	}
 
-	// This member's own proposals were admitted by Propose. Raft, too, drops the others without an error.
+	// This member's own proposals were admitted by Propose. Raft, too, drops the others without an error, but the
+	// transport must know that an attempt is not queued.
 	forwarded := m.GetType() == raftpb.MsgProp && m.GetFrom() != r.cluster.self
 	if forwarded && !r.limit.admitEach(m) {
+		if engine.IsAttempt(m) {
+			return raft.ErrProposalDropped
+		}
 		return nil
 	}
 	return r.raft.Step(ctx, m)

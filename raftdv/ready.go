@@ -1,6 +1,7 @@
 package raftdv
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -25,8 +26,12 @@ func (n *Node) Ready() <-chan raft.Ready { return n.ready }
 // The node fails if no Ready is outstanding, or if raft.Config.Storage lacks the Ready's Entries or
 // Snapshot.
 func (n *Node) Advance() {
-	rd := n.outstanding.Swap(nil)
-	if rd == nil {
+	n.offering.Lock()
+	rd, received := n.outstanding, len(n.ready) == 0
+	n.outstanding = nil
+	n.offering.Unlock()
+
+	if rd == nil || !received {
 		n.fail(errNoReady)
 		return
 	}
@@ -34,11 +39,7 @@ func (n *Node) Advance() {
 		n.fail(err)
 		return
 	}
-
-	select {
-	case n.advanced <- struct{}{}:
-	case <-n.ctx.Done():
-	}
+	chans.Signal(n.advanced)
 }
 
 var errNoReady = errors.New("raftdv: Advance was called without a Ready: call it once after each Ready")
@@ -68,13 +69,30 @@ func checkStored(s raft.Storage, rd *raft.Ready) error {
 	return nil
 }
 
-// run passes raft's Readys to the program, one at a time, until the node stops.
+// run runs raft, and passes its Readys to the program, one at a time, until the node stops.
 func (n *Node) run() {
+	defer chans.Drain(n.ready)
+
 	for n.ctx.Err() == nil {
+		wakeFor := forAppend
+		var deadline <-chan time.Time
+
+		switch held := n.pacer.prepare(n.raft); {
+		case n.raft.rn.HasReady():
+			if err := n.handle(new(n.raft.rn.Ready())); err != nil {
+				n.fail(err)
+				return
+			}
+			chans.Signal(n.raft.inbox.wake) // Raft may have another Ready, but the other cases get their turn.
+		case held:
+			wakeFor = forReady
+			deadline = n.pacer.deadline()
+		}
+
 		var err error
 		select {
-		case rd := <-n.raft.Ready():
-			err = n.handle(&rd)
+		case <-n.raft.inbox.listen(wakeFor):
+		case <-deadline:
 		case <-n.reads.finished:
 			// Raft may be idle, so the reads get a Ready of their own.
 			err = n.deliver(raft.Ready{})
@@ -83,7 +101,7 @@ func (n *Node) run() {
 		case s := <-n.snapshots.received:
 			err = n.stepSnapshot(s)
 		case <-n.cluster.urlsChanged:
-			n.cluster.connect(n.transport)
+			n.connect()
 		case <-n.ctx.Done():
 		}
 		if err != nil {
@@ -117,9 +135,12 @@ func (n *Node) handle(rd *raft.Ready) error {
 		n.send(rd.Messages)
 	}
 
+	description, offered := n.describe(rd), n.pacer.now()
 	if err := n.deliver(forProgram); err != nil {
 		return err
 	}
+	n.pacer.advanced(description, offered)
+
 	if writes {
 		n.transport.Stored(rd)
 		if !leads {
@@ -137,18 +158,29 @@ func (n *Node) handle(rd *raft.Ready) error {
 
 	membersChanged := n.cluster.publish(n.committed.Load())
 	if membersChanged {
-		n.cluster.connect(n.transport)
+		n.connect()
 		n.transport.MembersChanged()
 	}
 	n.configured.Trigger(n.committed.Load())
 
-	n.raft.Advance()
+	n.raft.rn.Advance(*rd)
 
 	// The responses get a Ready of their own, because raft's next one would delay them by another sync.
 	if n.cfg.Fallback {
 		return n.deliver(raft.Ready{})
 	}
 	return nil
+}
+
+// connect brings the transport's peers up to date. Raft runs meanwhile, because the removal of a peer waits for
+// callbacks of Config.Network, which may call Status.
+func (n *Node) connect() {
+	done := make(chan struct{})
+	n.wg.Go(func() {
+		defer close(done)
+		n.cluster.connect(n.transport)
+	})
+	n.raft.serveUntil(done)
 }
 
 func (n *Node) send(msgs []*raftpb.Message) {
@@ -160,7 +192,7 @@ func (n *Node) send(msgs []*raftpb.Message) {
 
 // observe records the term, the leader, the commits, the removals and the read indexes in rd.
 func (n *Node) observe(rd *raft.Ready) {
-	n.limit.observe(rd)
+	n.limit.observe(rd, n.raft.heldBytes)
 	n.noteRemovals(rd)
 	if !raft.IsEmptyHardState(rd.HardState) {
 		n.term.Store(rd.HardState.GetTerm())
@@ -189,6 +221,17 @@ func (n *Node) observeLeader(rd *raft.Ready) {
 		changed: make(chan struct{}),
 	})
 	close(previous.changed)
+
+	// These are the lines of a raft.Node.
+	switch r, term := n.raft, n.raft.rn.BasicStatus().GetTerm(); {
+	case rd.Lead == previous.id:
+	case rd.Lead == raft.None:
+		r.logger.Infof("raft.node: %x lost leader %x at term %d", r.id, previous.id, term)
+	case previous.id == raft.None:
+		r.logger.Infof("raft.node: %x elected leader %x at term %d", r.id, rd.Lead, term)
+	default:
+		r.logger.Infof("raft.node: %x changed leader from %x to %x at term %d", r.id, previous.id, rd.Lead, term)
+	}
 
 	n.ledFrom = 0
 	if leads {
@@ -241,18 +284,13 @@ func (n *Node) deliver(rd raft.Ready) error {
 	n.offered.Set(time.Now())
 	defer n.offered.Clear()
 
-	// The Ready is recorded before it is sent, because the program may call Advance at once.
-	n.outstanding.Store(&rd)
-	select {
-	case n.ready <- rd:
-	case <-n.advanced:
-		// The program has called Advance without receiving this Ready.
-		return errNoReady
-	case <-n.ctx.Done():
-		return n.Err()
-	}
+	// The channel has room, because Advance has checked that the last Ready was received.
+	n.offering.Lock()
+	n.outstanding = &rd
+	n.ready <- rd
+	n.offering.Unlock()
 
-	if !chans.Await(n.ctx, n.advanced) {
+	if !n.raft.serveUntil(n.advanced) {
 		return n.Err()
 	}
 	return nil
@@ -272,7 +310,8 @@ func (n *Node) awaitConfChanges() error {
 
 	for index := n.cluster.nextChange(); index != 0; index = n.cluster.nextChange() {
 		select {
-		case <-n.cluster.changeApplied:
+		case <-n.raft.inbox.listen(atOnce):
+			n.raft.drain()
 		case <-timeout.C:
 			return fmt.Errorf("raftdv: the configuration change at index %d was not applied within %v: %s",
 				index, n.cfg.ConfChangeTimeout, applyAdvice)
@@ -295,9 +334,16 @@ const applyAdvice = "pass every committed change to ApplyConfChange once, in log
 // committed change, or if the call is overdue; see Config.ConfChangeTimeout. A node that has stopped
 // returns its last configuration.
 func (n *Node) ApplyConfChange(cc raftpb.ConfChangeI) *raftpb.ConfState {
-	conf, err := n.cluster.apply(cc.AsV2(), n.raft)
+	conf, err := call(context.Background(), n.raft, func() *raftpb.ConfState {
+		n.raft.release() // The change may end this leadership.
+		conf, err := n.cluster.apply(cc.AsV2(), n.raft.rn)
+		if err != nil {
+			n.fail(err)
+		}
+		return conf
+	})
 	if err != nil {
-		n.fail(err)
+		return n.cluster.confState()
 	}
 	return conf
 }

@@ -179,7 +179,10 @@ func (n *Node) stepSnapshot(s receivedSnapshot) error {
 	if err := n.cluster.receiveSnapshot(s.message); err != nil {
 		return err
 	}
-	return n.raft.Step(n.ctx, s.message)
+
+	n.raft.drain() // The messages that preceded the snapshot go first.
+	n.raft.step(s.message)
+	return nil
 }
 
 // settle discards the offered snapshots other than that of raft's next Ready, which may be nil.

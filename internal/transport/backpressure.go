@@ -13,7 +13,7 @@ import (
 
 // Back-pressure works as follows. Send never blocks, so a slow peer cannot stall raft's loop.
 //
-//  1. A receiver calls Raft.Process on the port's goroutine (step.go). While raft is busy, the port
+//  1. A receiver calls Raft.Process on the port's goroutine (step.go). While that blocks, the port
 //     delivers nothing more from that peer and returns no flow-control credit.
 //  2. The sending port queues frames up to a limit per lane, which package mesh sets for the stream
 //     fabric. It then rejects them with fabric.ErrNoCredit.

@@ -1,6 +1,9 @@
 package transport
 
 import (
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"go.etcd.io/raft/v3"
@@ -114,6 +117,56 @@ func TestFinishedAttemptsAreBoundedWithoutReady(t *testing.T) {
 
 		if n := len(tr.stepper.finished.attempts); n >= maxFinishedAttempts {
 			t.Errorf("%d finished attempts are kept, want fewer than %d", n, maxFinishedAttempts)
+		}
+	})
+}
+
+func TestQueuedAttemptIsReportedAsDroppedOnlyAfterRaftHasSeenIt(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		tr, forward := leaderWithQueue(t)
+		tr.cfg.QueuesAttempts = true
+		var queued []*raftpb.Message
+		tr.raft = funcRaft{process: func(m *raftpb.Message) { queued = append(queued, m) }}
+		wantNoReport := func(*raftpb.Message) {
+			if n := droppedAfterReadys(tr); n > 0 {
+				t.Errorf("%d attempts were reported as dropped while they waited for raft", n)
+			}
+		}
+
+		forward(attemptOf(joinTerm, "a"), attemptOf(joinTerm, "b"))
+		if err := tr.Propose(t.Context(), Proposal{Entry: &raftpb.Entry{Data: []byte("c")}}); err != nil {
+			t.Fatal(err)
+		}
+		wantNoReport(nil)
+
+		tr.StepAttempts(queued, 0, wantNoReport)
+		if n := droppedAfterReadys(tr); n != 3 {
+			t.Errorf("%d attempts were reported after raft had dropped them, want 3", n)
+		}
+	})
+}
+
+// An attempt that shared a proposal with one of a later term could be committed in addition to its retry.
+func TestQueuedAttemptsShareAProposalOnlyWithinOneTermAndOneAppend(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		tr, _ := leaderWithQueue(t)
+		const limit = 3 * (1 + entryOverhead)
+		attempts := []*raftpb.Message{
+			attemptOf(4, "a"), attemptOf(5, "b"), attemptOf(4, "c"),
+			attemptOf(5, "d"), attemptOf(5, "e"), attemptOf(5, "f"), attemptOf(5, "g"),
+			attemptOf(5, strings.Repeat("h", limit)), attemptOf(5, "i"),
+		}
+
+		var got []string
+		tr.StepAttempts(attempts, limit, func(m *raftpb.Message) {
+			summary := fmt.Sprint(m.GetTerm(), ":")
+			for _, e := range m.Entries {
+				summary += string(e.Data[:1])
+			}
+			got = append(got, summary)
+		})
+		if want := []string{"4:a", "5:b", "4:c", "5:def", "5:g", "5:h", "5:i"}; !slices.Equal(got, want) {
+			t.Errorf("raft received %q, want %q", got, want)
 		}
 	})
 }

@@ -1,0 +1,193 @@
+package raftdv
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// startSlowCluster returns a cluster of three whose writes take a millisecond.
+func startSlowCluster(t *testing.T, roundTrip time.Duration) *testCluster {
+	c := newCluster(t, Config{})
+	c.syncTime = time.Millisecond
+	c.network.SetDelay(roundTrip / 2)
+	c.start(3)
+	return c
+}
+
+// A proposal waits half a write on average, and then needs a write and a round trip. Without pacing, its commit
+// would wait for the next write, and share a Ready with a third.
+func TestCommitDoesNotWaitForTheNextWrite(t *testing.T) {
+	const us = time.Microsecond
+	for _, tt := range []struct{ roundTrip, want time.Duration }{
+		{100 * us, 1750 * us},
+		{5500 * us, 7700 * us}, // The leader learns of the commit during a write.
+	} {
+		t.Run(tt.roundTrip.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startSlowCluster(t, tt.roundTrip)
+				leader := c.members[1]
+
+				// Each proposal is the time at which it was made.
+				began := time.Now()
+				var total time.Duration
+				stallDisks(func(rd raft.Ready) bool {
+					applied := time.Since(began)
+					if rd.MustSync {
+						applied += c.syncTime
+					}
+					for _, e := range rd.CommittedEntries {
+						if proposed, err := time.ParseDuration(string(e.Data)); err == nil {
+							total += applied - proposed
+						}
+					}
+					return false
+				}, leader)
+
+				const proposals = 600
+				for range proposals {
+					must(t, leader.Propose(t.Context(), []byte(time.Since(began).String())))
+					time.Sleep(370 * us)
+				}
+				c.write(1, "last")
+
+				if mean := total / proposals; mean > tt.want || mean < c.syncTime+tt.roundTrip {
+					t.Errorf("a proposal takes %v on average, want from %v to %v", mean, c.syncTime+tt.roundTrip, tt.want)
+				}
+			})
+		})
+	}
+}
+
+// The leader makes several Readys while it holds an attempt. Were that taken for a drop, the retry would be
+// committed too (invariant X1).
+func TestHeldProposalsAreCommittedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSlowCluster(t, 400*time.Microsecond)
+		random := rand.New(rand.NewPCG(1, 2))
+
+		const proposals = 600
+		for i := range proposals {
+			m := c.members[1+random.Uint64N(3)]
+			if i%200 == 199 {
+				lead := m.Status().Lead
+				m.TransferLeadership(t.Context(), lead, lead%3+1)
+			}
+
+			// A read adds Readys.
+			must(t, m.Propose(t.Context(), []byte(strconv.Itoa(i))))
+			must(t, m.ReadIndex(t.Context(), nil))
+			time.Sleep(time.Duration(random.IntN(1000)) * time.Microsecond)
+		}
+		time.Sleep(2 * time.Second)
+
+		times := map[int]int{}
+		for i := range proposals {
+			times[c.members[1].count(strconv.Itoa(i))]++
+		}
+		if times[1] < proposals*9/10 || times[0]+times[1] != proposals {
+			t.Errorf("the proposals by their number of commits are %v, want nearly all once and none twice", times)
+		}
+	})
+}
+
+// Neither a proposal that is no attempt, nor a transfer, may overtake the attempts that the leader holds.
+func TestHeldProposalsKeepTheirPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, Config{})
+		leader := c.members[1]
+		var appended []string
+		s := stallDisks(func(rd raft.Ready) bool {
+			for _, e := range rd.Entries {
+				appended = append(appended, fmt.Sprintf("%s/%d", e.Data, e.GetTerm()))
+			}
+			return len(rd.Entries) > 0
+		}, leader)
+
+		term := leader.Status().GetTerm()
+		must(t, leader.Propose(t.Context(), []byte("a")))
+		<-s.reached
+		must(t, leader.Propose(t.Context(), []byte("b")))
+		must(t, leader.raft.Propose(t.Context(), []byte("c")))
+		must(t, leader.Propose(t.Context(), []byte("d")))
+		leader.TransferLeadership(t.Context(), 1, 2)
+		s.end()
+		c.waitApplied("d")
+		leader.stop()
+
+		want := strings.Fields(fmt.Sprintf("a/%d b/%[1]d c/%[1]d d/%[1]d", term))
+		if !slices.Equal(appended[:4], want) {
+			t.Errorf("the leader's log continues with %v, want %v", appended, want)
+		}
+	})
+}
+
+// A stuckStorage blocks raft's next look at its last index while it is armed.
+type stuckStorage struct {
+	*raft.MemoryStorage
+	armed, released chan struct{}
+}
+
+func (s stuckStorage) LastIndex() (uint64, error) {
+	select {
+	case <-s.armed:
+		<-s.released
+	default:
+	}
+	return s.MemoryStorage.LastIndex()
+}
+
+// If raft ran on a caller's goroutine, that caller would wait for the storage, and would get raft's panics.
+func TestStuckStorageBlocksNeitherReadersNorProposers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		armed, released := make(chan struct{}), make(chan struct{})
+		release := sync.OnceFunc(func() { close(released) })
+		defer release()
+
+		c := newCluster(t, Config{})
+		c.wrapStorage = func(m *testMember) raft.Storage {
+			if m.id != 1 {
+				return m.storage
+			}
+			return stuckStorage{MemoryStorage: m.storage, armed: armed, released: released}
+		}
+		c.start(3)
+		leader := c.members[1]
+		response := &raftpb.Message{
+			Type: raftpb.MsgHeartbeatResp.Enum(),
+			From: new(uint64(2)),
+			Term: leader.Status().Term,
+		}
+
+		close(armed)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		must(t, leader.Propose(ctx, []byte("stuck")))
+		synctest.Wait()
+
+		// The proposals leave room for the messages, which fill the inbox only much later.
+		for i := range maxInputs {
+			must(t, leader.Propose(ctx, []byte(strconv.Itoa(i))))
+		}
+		for range maxInputs / 2 {
+			must(t, (*receiver)(leader.Node).Process(ctx, response))
+		}
+		wantError(t, leader.Propose(ctx, []byte("refused")), context.DeadlineExceeded.Error())
+
+		release()
+		c.write(1, "last")
+		if got := leader.count(strconv.Itoa(maxInputs - 1)); got != 1 || leader.count("refused") != 0 {
+			t.Errorf("the last queued proposal is committed %d times and the refused one %d, want 1 and 0", got, leader.count("refused"))
+		}
+	})
+}
