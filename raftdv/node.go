@@ -117,7 +117,6 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, bootstrap bool) (*Node
 		done:      make(chan struct{}),
 		ready:     make(chan raft.Ready, 1),
 		advanced:  make(chan struct{}, 1),
-		pacer:     newPacer(),
 		snapshots: snapshots{received: make(chan receivedSnapshot)},
 		reached:   wait.NewTimeList(),
 
@@ -128,6 +127,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, bootstrap bool) (*Node
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.leader.Store(&leadership{changed: make(chan struct{})})
 	n.reads.init()
+	n.pacer.init()
 	if cfg.Fallback {
 		n.outbox.filled = make(chan struct{}, 1)
 		n.snapshots.received = make(chan receivedSnapshot, 1) // See offerSnapshot.
@@ -378,6 +378,9 @@ func (r *receiver) Process(ctx context.Context, m *raftpb.Message) error {
 	// This member's own proposals were admitted by Propose. Raft, too, drops the others without an error, but the
 	// transport must know that an attempt is not queued.
 	forwarded := m.GetType() == raftpb.MsgProp && m.GetFrom() != r.cluster.self
+	if forwarded || m.GetType() == raftpb.MsgReadIndex {
+		r.pacer.asked.Set(time.Now())
+	}
 	if forwarded && !r.limit.admitEach(m) {
 		if engine.IsAttempt(m) {
 			return raft.ErrProposalDropped

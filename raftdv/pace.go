@@ -2,10 +2,13 @@ package raftdv
 
 import (
 	"runtime"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/groupcommit"
 )
 
@@ -14,12 +17,21 @@ type pacer struct {
 	rule  groupcommit.Pacer
 	began time.Time
 	timer *time.Timer
+
+	// notices are appends that only announce a commit, and wait to be merged with the next. They never wait
+	// while raft has nothing to do.
+	notices []*raftpb.Message
+	// asked is when a follower last forwarded a proposal or a read. Any goroutine may set it.
+	asked timing.Instant
 }
 
-func newPacer() pacer {
-	timer := time.NewTimer(time.Hour)
-	timer.Stop()
-	return pacer{began: time.Now(), timer: timer}
+// askedPeriod is how long after a follower's request all commits are announced at once.
+const askedPeriod = time.Second
+
+func (p *pacer) init() {
+	p.began = time.Now()
+	p.timer = time.NewTimer(time.Hour)
+	p.timer.Stop()
 }
 
 func (p *pacer) now() time.Duration { return time.Since(p.began) }
@@ -63,6 +75,28 @@ func (n *Node) describe(rd *raft.Ready) groupcommit.Ready {
 		d.LastIndex = rd.Entries[k-1].GetIndex()
 	}
 	return d
+}
+
+// keepNotices reports whether the messages of the Ready d are notices that should wait, and keeps them if so.
+func (p *pacer) keepNotices(d groupcommit.Ready, msgs []*raftpb.Message) bool {
+	isOther := func(m *raftpb.Message) bool { return m.GetType() != raftpb.MsgApp || len(m.Entries) > 0 }
+	if !p.rule.AppendFollows(d) || p.asked.Within(askedPeriod) || slices.ContainsFunc(msgs, isOther) {
+		return false
+	}
+
+	p.notices = append(p.notices, msgs...)
+	return true
+}
+
+// afterNotices returns the waiting notices, followed by msgs.
+func (p *pacer) afterNotices(msgs []*raftpb.Message) []*raftpb.Message {
+	if len(p.notices) == 0 {
+		return msgs
+	}
+
+	msgs = append(p.notices, msgs...)
+	p.notices = nil
+	return msgs
 }
 
 // advanced records that the program has finished the Ready d, which it was offered at the given time.

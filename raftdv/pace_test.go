@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,6 +68,47 @@ func TestCommitDoesNotWaitForTheNextWrite(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNextAppendAnnouncesACommitUnlessNoneFollows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSlowCluster(t, 100*time.Microsecond)
+		time.Sleep(2 * askedPeriod)
+		leader, follower := c.members[1], c.members[2]
+
+		var notices atomic.Int32
+		stallDisks(func(rd raft.Ready) bool {
+			if len(rd.Entries) == 0 {
+				notices.Add(1)
+			}
+			return false
+		}, follower)
+
+		// A client proposes again as soon as its last proposal is committed.
+		const proposals = 40
+		proposed, finished := 0, make(chan struct{})
+		stallDisks(func(rd raft.Ready) bool {
+			switch {
+			case len(rd.CommittedEntries) == 0:
+			case proposed == proposals:
+				close(finished)
+			default:
+				proposed++
+				_ = leader.Propose(t.Context(), []byte(strconv.Itoa(proposed)))
+			}
+			return false
+		}, leader)
+		must(t, leader.Propose(t.Context(), []byte("0")))
+
+		<-finished
+		time.Sleep(100 * time.Microsecond)
+		if follower.count(strconv.Itoa(proposals)) != 1 {
+			t.Error("the follower has not learned of the last commit within a round trip")
+		}
+		if got := notices.Load(); got > 5 {
+			t.Errorf("the follower had %d Readys without entries for %d proposals, want at most 5", got, proposals)
+		}
+	})
 }
 
 // The leader makes several Readys while it holds an attempt. Were that taken for a drop, the retry would be

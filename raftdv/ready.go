@@ -77,16 +77,19 @@ func (n *Node) run() {
 		wakeFor := forAppend
 		var deadline <-chan time.Time
 
-		switch held := n.pacer.prepare(n.raft); {
-		case n.raft.rn.HasReady():
+		held := n.pacer.prepare(n.raft)
+		if n.raft.rn.HasReady() {
 			if err := n.handle(new(n.raft.rn.Ready())); err != nil {
 				n.fail(err)
 				return
 			}
 			chans.Signal(n.raft.inbox.wake) // Raft may have another Ready, but the other cases get their turn.
-		case held:
-			wakeFor = forReady
-			deadline = n.pacer.deadline()
+		} else {
+			n.send(nil)
+			if held {
+				wakeFor = forReady
+				deadline = n.pacer.deadline()
+			}
 		}
 
 		var err error
@@ -112,6 +115,10 @@ func (n *Node) run() {
 
 // handle takes one of raft's Readys through the program and the transport, and advances raft.
 func (n *Node) handle(rd *raft.Ready) error {
+	if rd.SoftState != nil {
+		n.send(nil) // The transport must get a leader's notices before it learns of a new role.
+	}
+
 	n.snapshots.settle(rd.Snapshot)
 	n.observe(rd)
 	changes, err := n.cluster.expect(rd)
@@ -131,11 +138,15 @@ func (n *Node) handle(rd *raft.Ready) error {
 	if !writes {
 		n.transport.Stored(rd)
 	}
-	if !writes || leads {
+
+	// A leader that has removed itself has no later chance to announce that commit.
+	description := n.describe(rd)
+	kept := !changes && n.pacer.keepNotices(description, rd.Messages)
+	if (!writes || leads) && !kept {
 		n.send(rd.Messages)
 	}
 
-	description, offered := n.describe(rd), n.pacer.now()
+	offered := n.pacer.now()
 	if err := n.deliver(forProgram); err != nil {
 		return err
 	}
@@ -183,8 +194,9 @@ func (n *Node) connect() {
 	n.raft.serveUntil(done)
 }
 
+// send sends the pacer's notices, and then msgs.
 func (n *Node) send(msgs []*raftpb.Message) {
-	msgs = n.startSnapshots(msgs)
+	msgs = n.pacer.afterNotices(n.startSnapshots(msgs))
 	if len(msgs) > 0 {
 		n.transport.Send(msgs)
 	}

@@ -47,12 +47,14 @@ func (q *proposalQueue) add(l engine.LostAttempt) {
 // attemptInOrder submits p at once if it cannot overtake another proposal, and queues it otherwise.
 func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
 	q := &pr.queue
-	select {
-	case q.slots <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-pr.ctx.Done():
-		return raft.ErrStopped
+	if !chans.Offer(q.slots, struct{}{}) {
+		select {
+		case q.slots <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-pr.ctx.Done():
+			return raft.ErrStopped
+		}
 	}
 
 	window := p.window(ctx)

@@ -66,6 +66,7 @@ type Pacer struct {
 
 	last      write     // the last write, while its commit is of interest
 	gathering gathering // the zero value unless the last commit has released callers
+	returning bool      // the last gathering has paid
 }
 
 // A write is a Ready with entries.
@@ -81,7 +82,7 @@ type gathering struct {
 	held     int // the proposals that waited before the commit
 	released int
 	until    time.Duration
-	seen     int // the size of the backlog at the last yield, or 0 before the first
+	seen     int // the size of the backlog at the last yield
 	idle     int // the yields since it last grew
 }
 
@@ -124,9 +125,9 @@ func (p *Pacer) committed(now time.Duration, rd Ready) {
 
 	// If most of a write's time grows with its entries, small writes that overlap the round trip are faster.
 	p.gathering = gathering{}
-	batch := rd.Held + rd.Committed
-	pays := near || time.Duration(batch)*p.entry < p.sync
-	if pays && batch > 1 && p.gathers.allows() {
+	p.returning = false
+	pays := near || time.Duration(rd.Held+rd.Committed)*p.entry < p.sync
+	if pays && p.gathers.allows() {
 		p.gathering = gathering{held: rd.Held, released: rd.Committed, until: now + min(p.write/2, MaxGather)}
 	}
 }
@@ -161,6 +162,13 @@ func smooth(average, sample time.Duration) time.Duration {
 // Deadline returns the time at which the wait for a commit ends.
 func (p *Pacer) Deadline() time.Duration { return p.last.ended + min(p.write, MaxAwait) }
 
+// AppendFollows reports whether the leader expects to append proposals right after rd, which it has not advanced
+// yet. That append can then announce the commits in rd, which saves each follower a message and a Ready.
+func (p *Pacer) AppendFollows(rd Ready) bool {
+	awaited := p.last.awaited && rd.Commit >= p.last.index
+	return rd.MayHold && rd.Entries == 0 && awaited && (rd.Held > 0 || p.returning)
+}
+
 // Next returns what to do with the backlog. hasReady reports whether raft has a Ready without it.
 func (p *Pacer) Next(now time.Duration, backlog Backlog, hasReady bool) Action {
 	if p.last.holding {
@@ -174,7 +182,8 @@ func (p *Pacer) Next(now time.Duration, backlog Backlog, hasReady bool) Action {
 		}
 	}
 
-	if p.gather(now, backlog) {
+	// A Ready that no proposal would join need not wait.
+	if (backlog.Count > 0 || !hasReady) && p.gather(now, backlog) {
 		return Yield
 	}
 	return Append
@@ -183,14 +192,11 @@ func (p *Pacer) Next(now time.Duration, backlog Backlog, hasReady bool) Action {
 // gather reports whether more proposals are about to join the backlog.
 func (p *Pacer) gather(now time.Duration, backlog Backlog) bool {
 	g := &p.gathering
-
-	// Gathering begins with the first proposal, so a leader whose callers do not return spends nothing on it.
-	if g.released == 0 || backlog.Count == 0 {
+	if g.released == 0 {
 		return false
 	}
 
 	returned := backlog.Count - g.held
-	yielded := g.seen > 0
 	if backlog.Count > g.seen {
 		g.seen = backlog.Count
 		g.idle = 0
@@ -200,10 +206,9 @@ func (p *Pacer) gather(now time.Duration, backlog Backlog) bool {
 		return true
 	}
 
-	if yielded {
-		// A yield takes long if other work occupies all CPUs.
-		p.gathers.record(returned > g.released/2 && now < g.until+p.sync)
-	}
+	// A yield takes long if other work occupies all CPUs.
+	p.returning = returned > g.released/2 && now < g.until+p.sync
+	p.gathers.record(p.returning)
 	*g = gathering{}
 	return false
 }
