@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/retention"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -81,6 +82,15 @@ type Config struct {
 	// default is 30s.
 	ConfChangeTimeout time.Duration
 
+	// MaxCatchUpBytes limits the entries that [Node.Compactable] keeps for followers, in addition to those
+	// that the program keeps anyway. An entry counts as its data and 128 bytes. The limit must exceed what is
+	// written while a snapshot is sent and installed. The default is 256 MiB.
+	MaxCatchUpBytes uint64
+	// CatchUpTimeout limits how long Compactable keeps entries for a follower that acknowledges none. The time
+	// counts from the first call that keeps them, and starts again after the transfer of a snapshot. It must
+	// exceed the time that the program takes to install a snapshot. The default is 1 minute.
+	CatchUpTimeout time.Duration
+
 	// QuorumReads lets a follower obtain a read index from a majority in one round trip, wherever
 	// the leader is. Such a read trusts every voter to report the end of its log truthfully.
 	QuorumReads bool
@@ -118,12 +128,15 @@ const MinSuspectAfter time.Duration = transport.MinSuspectAfter
 const (
 	defaultTickInterval      = 100 * time.Millisecond
 	defaultConfChangeTimeout = 30 * time.Second
+	defaultMaxCatchUpBytes   = 256 << 20
 )
 
 func (c Config) withDefaults(rc *raft.Config) Config {
 	c.TickInterval = cmp.Or(c.TickInterval, defaultTickInterval)
 	c.RetryTimeout = cmp.Or(c.RetryTimeout, defaultRetryTimeout)
 	c.ConfChangeTimeout = cmp.Or(c.ConfChangeTimeout, defaultConfChangeTimeout)
+	c.MaxCatchUpBytes = cmp.Or(c.MaxCatchUpBytes, defaultMaxCatchUpBytes)
+	c.CatchUpTimeout = cmp.Or(c.CatchUpTimeout, retention.DefaultSilence)
 	c.DisableRetry = c.DisableRetry || rc.DisableProposalForwarding
 	return c
 }
@@ -137,8 +150,9 @@ func (c *Config) electionTimeout(rc *raft.Config) time.Duration {
 func (c *Config) validate(rc *raft.Config) error {
 	var errs errlist.List
 	errs.AddIf(c.Dir == "", "Config.Dir is empty: name a directory next to raft's log")
-	errs.AddIf(min(c.TickInterval, c.RetryTimeout, c.ConfChangeTimeout) < 0,
-		"TickInterval, RetryTimeout or ConfChangeTimeout is negative: use a positive duration, or 0 for the default")
+	errs.AddIf(min(c.TickInterval, c.RetryTimeout, c.ConfChangeTimeout, c.CatchUpTimeout) < 0,
+		"TickInterval, RetryTimeout, ConfChangeTimeout or CatchUpTimeout is negative: "+
+			"use a positive duration, or 0 for the default")
 	errs.AddIf(!c.DisableFastElections && c.electionTimeout(rc) < transport.MinElectionTimeout,
 		"the election timeout (ElectionTick times TickInterval) is %v, "+
 			"so raft's own elections would interrupt fast ones: use at least %v, or set DisableFastElections",

@@ -80,6 +80,10 @@
 // streams of any size. In either case the Node obtains each snapshot on a goroutine of its own, so that
 // Storage.Snapshot may be slow, and a slow follower delays no other.
 //
+// Compact the log only as far as [Node.Compactable] allows. A follower needs the entries after its snapshot until it
+// has installed that and caught up. If they are gone by then, it gets another snapshot, and under a steady load it
+// never catches up.
+//
 // # Options
 //
 // Fast elections and retries are on by default. Proposals are committed at most once, and in

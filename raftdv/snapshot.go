@@ -35,8 +35,8 @@ type SnapshotStreamer interface {
 	// Its size need not be known, but the transfer fails if data takes 15s to yield the next 64 KiB.
 	//
 	// data is closed once, when the transfer has ended or in order to interrupt a Read, as *os.File and
-	// *io.PipeReader allow. Until then, the program should keep the entries after the snapshot's index, or
-	// the follower will need another snapshot.
+	// *io.PipeReader allow. The follower needs the entries after the snapshot's index for longer than that, so
+	// compact the log only as far as [Node.Compactable] or the Host's method of that name allows.
 	//
 	// After raft.ErrSnapshotTemporarilyUnavailable or an error of data, the transfer is tried again.
 	// Any other error stops the Node, or the replica of a Host, as does an error of Storage.Snapshot.
@@ -68,6 +68,7 @@ var (
 type snapshots struct {
 	wg       sync.WaitGroup        // the goroutines that send or discard a snapshot
 	received chan receivedSnapshot // to Node.run, which passes them to raft
+	catchUps catchUps              // what the receivers of snapshots, and other followers, need of the log
 
 	// saved maps a *raftpb.Message to its *snapshot.Saved while the message passes through the
 	// transport. The goroutine that deletes the element owns the snapshot.
@@ -84,6 +85,9 @@ type receivedSnapshot struct {
 
 // sendSnapshot sends the storage's snapshot in place of the placeholder in the MsgSnap m.
 func (n *Node) sendSnapshot(m *raftpb.Message) {
+	n.snapshots.catchUps.beginTransfer(m.GetTo())
+	defer n.snapshots.catchUps.endTransfer(m.GetTo())
+
 	src, err := snapshot.Open(n.ctx, n.storage)
 	if err != nil {
 		if !errors.Is(err, raft.ErrSnapshotTemporarilyUnavailable) {
@@ -93,6 +97,7 @@ func (n *Node) sendSnapshot(m *raftpb.Message) {
 		return
 	}
 	defer src.Close()
+	n.snapshots.catchUps.opened(m.GetTo(), src.Metadata.GetIndex())
 
 	// This member has been replaced since, and the follower's log must not be ahead of its term.
 	if src.Metadata.GetTerm() > m.GetTerm() {

@@ -106,6 +106,10 @@
 // In either case the host obtains a snapshot only when it can send it, on a goroutine of its own. Each
 // receiving host has its own queue, so a slow one delays no other.
 //
+// Compact a log only as far as [Host.Compactable] allows. A follower needs the entries after its snapshot until it has
+// installed that and caught up. If they are gone by then, it gets another snapshot, and under a steady load it never
+// catches up.
+//
 // # Stopped replicas
 //
 // Where plain raft would panic, the host stops the one replica, and its other groups continue. The

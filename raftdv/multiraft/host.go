@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/errlist"
 	core "github.com/raftdv/dv/internal/core/multiraft"
+	"github.com/raftdv/dv/internal/core/retention"
 	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/raftlog"
 )
@@ -108,6 +109,14 @@ type Config struct {
 	// MaxSnapshots limits the snapshots that the host sends to one other host at the same time. The
 	// default is 2.
 	MaxSnapshots int
+	// MaxCatchUpBytes limits the entries that [Host.Compactable] keeps for the followers of each group, in addition
+	// to those that the program keeps anyway. An entry counts as its data and 128 bytes. The limit must exceed what
+	// is written to a group while its snapshot is sent and installed. The default is 64 MiB.
+	MaxCatchUpBytes uint64
+	// CatchUpTimeout limits how long Compactable keeps entries for a follower that acknowledges none. The time
+	// counts from the first call that keeps them, and starts again after the transfer of a snapshot. It must
+	// exceed the time that the program takes to install a snapshot. The default is 1 minute.
+	CatchUpTimeout time.Duration
 	// ReportUnknownGroups makes the host deliver a Ready with UnknownFrom when a message arrives for a
 	// group of which it has no replica. By default, such a message is dropped silently.
 	ReportUnknownGroups bool
@@ -169,6 +178,8 @@ func Start(cfg Config) (*Host, error) {
 	cfg.Network = cfg.Network.WithDefaults()
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, defaultRetryTimeout)
 	cfg.SnapshotRate = cmp.Or(cfg.SnapshotRate, defaultSnapshotRate)
+	cfg.MaxCatchUpBytes = cmp.Or(cfg.MaxCatchUpBytes, defaultMaxCatchUpBytes)
+	cfg.CatchUpTimeout = cmp.Or(cfg.CatchUpTimeout, retention.DefaultSilence)
 	h := &Host{
 		cfg:        cfg,
 		lg:         cfg.Network.Logger.With(self),
@@ -242,6 +253,7 @@ func (c *Config) validate() error {
 	errs := errlist.List{coreConfig.Validate(), c.Network.Validate()}
 	errs.AddIf(c.Dir == "", "Config.Dir is empty: set a directory that is kept across restarts")
 	errs.AddIf(c.RetryTimeout < 0, "RetryTimeout is negative: use a positive duration, or 0 for the default")
+	errs.AddIf(c.CatchUpTimeout < 0, "CatchUpTimeout is negative: use a positive duration, or 0 for the default")
 	errs.AddIf(c.SnapshotRate < minSnapshotRate, "SnapshotRate is %d: use at least %d bytes per second",
 		c.SnapshotRate, minSnapshotRate)
 	return errors.Join(errs...)

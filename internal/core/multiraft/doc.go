@@ -43,7 +43,8 @@
 //
 // # Snapshots
 //
-// The core decides when a snapshot is sent, and its caller reads and sends it (snapshot.go).
+// The core decides when a snapshot is sent, and its caller reads and sends it (snapshot.go). The core also
+// tells the caller which entries the followers still need (compaction.go).
 //
 // # Stopped replicas
 //

@@ -12,6 +12,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/retention"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -71,6 +72,9 @@ type group struct {
 	ticks     int           // the ticks since the last sign of progress
 	election  *contest      // nil while there is a usable leader
 	requests  *requests     // nil while there are none
+
+	catchUps retention.Followers
+	meter    retention.Meter // used by the caller; see Compaction
 
 	reconfiguring bool // the outstanding batch commits a configuration change
 

@@ -107,6 +107,7 @@ func (c *Core) Snapshots() (started []*Transfer) {
 			}
 
 			t := &Transfer{Group: g.id, To: p.id, Storage: g.storage, group: g}
+			g.catchUps.BeginTransfer(uint64(p.id))
 			c.transfers = append(c.transfers, t)
 			started = append(started, t)
 		}
@@ -145,6 +146,7 @@ func (c *Core) SnapshotOpened(
 		return nil
 	}
 
+	g.catchUps.Opened(uint64(t.To), meta.GetIndex())
 	c.stats.SnapshotsSent++
 	return &raftpb.Message{
 		Type:     raftpb.MsgSnap.Enum(),
@@ -163,6 +165,7 @@ func (c *Core) SnapshotSent(now time.Duration, t *Transfer, bytes uint64, ok boo
 	c.transfers = slices.DeleteFunc(c.transfers, func(other *Transfer) bool { return other == t })
 
 	g := t.group
+	g.catchUps.EndTransfer(uint64(t.To))
 	if g.removed {
 		return
 	}

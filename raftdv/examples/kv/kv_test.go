@@ -126,6 +126,9 @@ func TestWritesSurviveLeaderFailureSnapshotAndRestartOfAll(t *testing.T) {
 		c := &cluster{t: t}
 		members := c.bootstrap(3)
 		expect(t, members[0], "PUT", "/colour", "\xffblue", http.StatusNoContent, "")
+
+		// Once the logs are compacted, a new leader keeps no entries for a member that it has not heard.
+		fill(t, members[0])
 		leader := members[0].node.Status().Lead - 1
 		members[leader].stop()
 		other := members[(leader+1)%3]
@@ -145,6 +148,23 @@ func TestWritesSurviveLeaderFailureSnapshotAndRestartOfAll(t *testing.T) {
 		for _, m := range members {
 			checkFilled(t, m)
 			expect(t, m, "GET", "/colour", "", http.StatusOK, "\xffblue")
+		}
+	})
+}
+
+func TestLeaderKeepsEntriesForMemberThatHasJustStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t}
+		members := c.bootstrap(3)
+		expect(t, members[0], "PUT", "/colour", "blue", http.StatusNoContent, "")
+		time.Sleep(100 * time.Millisecond)
+
+		lead := members[0].node.Status().Lead
+		leader, follower := members[lead-1], members[lead%3]
+		follower.stop()
+		fill(t, leader)
+		if first, _ := leader.log.FirstIndex(); first > follower.applied+1 {
+			t.Errorf("the log starts at index %d, but the stopped member needs index %d", first, follower.applied+1)
 		}
 	})
 }

@@ -132,22 +132,17 @@ func (l *log) remember(rd *raft.Ready) error {
 	return l.Append(rd.Entries)
 }
 
-// compact replaces the entries up to index with a snapshot. The last keep of them stay in memory,
-// so that a follower that is slightly behind does not need the snapshot.
-func (l *log) compact(index uint64, conf *raftpb.ConfState, data []byte, keep uint64) error {
+// saveSnapshot replaces the entries up to index with a snapshot in the file. They stay in memory until Compact.
+func (l *log) saveSnapshot(index uint64, conf *raftpb.ConfState, data []byte) error {
 	snapshot, err := l.CreateSnapshot(index, conf, data)
 	if err != nil {
 		return err
 	}
 	hard, _, _ := l.InitialState() // The commit index on disk must not be below the snapshot.
-	err = l.db.Update(func(tx *bolt.Tx) error {
+	return l.db.Update(func(tx *bolt.Tx) error {
 		state := tx.Bucket(stateBucket)
 		return errors.Join(put(state, snapshotKey, snapshot), put(state, hardStateKey, hard), deleteEntries(tx.Bucket(entriesBucket), 0, index))
 	})
-	if first, _ := l.FirstIndex(); err != nil || index < first+keep {
-		return err
-	}
-	return l.Compact(index - keep)
 }
 
 func indexKey(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }

@@ -188,11 +188,22 @@ func (m *member) apply(rd *raft.Ready) error {
 	if m.applied-m.snapshotted < m.snapshotEvery {
 		return nil
 	}
+	return m.compact()
+}
+
+// compact takes a snapshot, and discards the entries that no follower needs. The caller must hold mu.
+func (m *member) compact() error {
 	m.snapshotted = m.applied
-	if err := m.log.compact(m.applied, m.conf, encode(m.store), m.snapshotEvery); err != nil {
+	if err := m.log.saveSnapshot(m.applied, m.conf, encode(m.store)); err != nil {
 		return fmt.Errorf("write a snapshot: %w", err)
 	}
-	return nil
+
+	// Every member keeps the latest entries, in case it becomes the leader of one that is slightly behind.
+	err := m.log.Compact(m.node.Compactable(m.applied - m.snapshotEvery))
+	if errors.Is(err, raft.ErrCompacted) {
+		return nil
+	}
+	return err
 }
 
 // restore replaces the store with the snapshot s, unless s is empty.

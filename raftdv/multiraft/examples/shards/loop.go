@@ -124,7 +124,8 @@ func (s *server) save(tx *bolt.Tx, rd multiraft.Ready, results map[string]result
 		return err
 	}
 	// Compaction comes first, because raft may read the entries of this batch until Advance.
-	if err := r.compact(s.keepLog); err != nil {
+	compactable := func(index uint64) uint64 { return s.host.Compactable(rd.Group, index) }
+	if err := r.compact(s.keepLog, compactable); err != nil {
 		return err
 	}
 	if err := r.store(rd.Ready); err != nil {

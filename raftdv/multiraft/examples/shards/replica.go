@@ -139,14 +139,14 @@ func (r *replica) append(entries []*raftpb.Entry) error {
 	return nil
 }
 
-// compact shortens the log to keep applied entries once it has twice as many. A follower that needs
-// an earlier entry receives a snapshot.
-func (r *replica) compact(keep uint64) error {
+// compact shortens the log to keep applied entries once it has twice as many, but only as far as
+// compactable allows. A follower that needs an earlier entry receives a snapshot.
+func (r *replica) compact(keep uint64, compactable func(index uint64) uint64) error {
 	compacted, _ := r.bounds()
 	if r.Applied-compacted < 2*keep {
 		return nil
 	}
-	return r.deleteEntries(compacted, r.Applied-keep)
+	return r.deleteEntries(compacted, compactable(r.Applied-keep))
 }
 
 // deleteEntries deletes the entries in the range [lo, hi).

@@ -85,7 +85,14 @@ func TestStorageBehavesLikeMemoryStorage(t *testing.T) {
 	long, short := entries(2, 1, 1, 2, 2, 2, 2, 2, 2, 2), entries(7, 3, 3)
 	check("an append", func(r *replica) error { return r.append(long) }, want.Append(long))
 	check("a conflict", func(r *replica) error { return r.append(short) }, want.Append(short))
-	check("a compaction", func(r *replica) error { r.Applied = 7; return r.compact(2) }, want.Compact(5))
+	compactUpTo := func(limit uint64) func(*replica) error {
+		return func(r *replica) error {
+			r.Applied = 7
+			return r.compact(2, func(index uint64) uint64 { return min(index, limit) })
+		}
+	}
+	check("a compaction that a follower holds back", compactUpTo(3), want.Compact(3))
+	check("a compaction", compactUpTo(7), want.Compact(5))
 	last := snap(7, 4)
 	check("a snapshot", func(r *replica) error { return r.store(raft.Ready{Snapshot: last}) }, want.ApplySnapshot(last))
 }
