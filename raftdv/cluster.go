@@ -18,6 +18,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -336,7 +337,7 @@ func (c *cluster) confState() *raftpb.ConfState {
 	return proto.CloneOf(c.conf)
 }
 
-// apply implements Node.ApplyConfChange. It returns a configuration even if it fails.
+// apply implements Node.TryApplyConfChange. It returns a configuration even if it fails.
 func (c *cluster) apply(cc *raftpb.ConfChangeV2, r *raft.RawNode) (*raftpb.ConfState, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -348,6 +349,14 @@ func (c *cluster) apply(cc *raftpb.ConfChangeV2, r *raft.RawNode) (*raftpb.ConfS
 	}
 
 	next := c.pending[0]
+	if election.MembersOf(c.conf).RemovesLastVoter(cc.GetChanges()) {
+		// Raft is not told, which has the same effect as a change whose NodeId is 0.
+		conf := proto.CloneOf(c.conf)
+		rejection := fmt.Errorf("raftdv: configuration change %q at index %d: %w",
+			raftpb.ConfChangesToString(cc.GetChanges()), next.index, ErrLastVoter)
+		return conf, cmp.Or(c.finishChange(conf), rejection)
+	}
+
 	conf := r.ApplyConfChange(cc)
 
 	// The URL comes from the committed change, because the program's copy need not have a Context.
@@ -356,12 +365,18 @@ func (c *cluster) apply(cc *raftpb.ConfChangeV2, r *raft.RawNode) (*raftpb.ConfS
 	if slices.Contains(addedBy(cc), id) {
 		c.dir.URLs[id] = url
 	}
-	if err := c.enter(next.index, next.index, conf); err != nil {
-		return conf, err
+	return conf, c.finishChange(conf)
+}
+
+// finishChange records that the first pending change has resulted in conf. The caller must hold mu.
+func (c *cluster) finishChange(conf *raftpb.ConfState) error {
+	index := c.pending[0].index
+	if err := c.enter(index, index, conf); err != nil {
+		return err
 	}
 
 	c.pending = c.pending[1:]
-	return conf, nil
+	return nil
 }
 
 // appliesOrRejects reports whether cc is the committed change, with any of its parts rejected.

@@ -43,6 +43,9 @@
 // To add a member, call [Node.ProposeConfChange] with the member's URL in the change's Context. Start
 // the new member with RestartNode, an empty Storage, and the URLs of itself and the current members.
 //
+// Every member rejects a committed change that would remove or demote the last voter, where raft would panic. The
+// configuration stays as it is then. To learn of that, call [Node.TryApplyConfChange] in place of ApplyConfChange.
+//
 // # The caller's duties
 //
 // The first six duties are raft's own. Where a duty says so, the Node detects that it was

@@ -1,7 +1,6 @@
 package raftdv
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -345,18 +344,10 @@ const applyAdvice = "pass every committed change to ApplyConfChange once, in log
 // follow Advance, but no further Ready is delivered until then. The node fails if cc is not the next
 // committed change, or if the call is overdue; see Config.ConfChangeTimeout. A node that has stopped
 // returns its last configuration.
+//
+// The node rejects a change that would leave no voter; [Node.TryApplyConfChange] reports that.
 func (n *Node) ApplyConfChange(cc raftpb.ConfChangeI) *raftpb.ConfState {
-	conf, err := call(context.Background(), n.raft, func() *raftpb.ConfState {
-		n.raft.release() // The change may end this leadership.
-		conf, err := n.cluster.apply(cc.AsV2(), n.raft.rn)
-		if err != nil {
-			n.fail(err)
-		}
-		return conf
-	})
-	if err != nil {
-		return n.cluster.confState()
-	}
+	conf, _ := n.TryApplyConfChange(cc) // It logs the error, or fails the node.
 	return conf
 }
 

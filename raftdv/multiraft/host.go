@@ -551,6 +551,9 @@ func (h *Host) retryUntil(ctx context.Context) (time.Duration, error) {
 // ApplyConfChange applies a committed configuration change to a group, and returns the new
 // configuration, which belongs in the group's later snapshots. Call it before Advance.
 //
+// A change that would leave no voter is rejected, and the configuration is returned unchanged. Hosts commit no
+// such change, so that happens only if the program has set some of its NodeIds to 0, or plain raft wrote the log.
+//
 // It returns ErrReplicaStopped if raft cannot apply the change, or if the replica has stopped since
 // the batch was delivered. Neither this entry nor the group's later ones may be applied then.
 func (h *Host) ApplyConfChange(id GroupID, cc raftpb.ConfChangeI) (cs *raftpb.ConfState, err error) {

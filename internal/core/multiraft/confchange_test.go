@@ -1,7 +1,9 @@
 package multiraft
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -44,5 +46,23 @@ func TestConfChangeIsNotAppliedOnTopOfLaterSnapshot(t *testing.T) {
 	c.must(h.ReceiveSnapshot(c.now, leader, 1, snap))
 	if s, _ := h.Status(1); len(s.Config.Voters.IDs()) != 4 {
 		t.Errorf("the configuration is %v, want the snapshot's four voters", s.Config)
+	}
+}
+
+func TestChangeThatLeavesNoVoterIsRejected(t *testing.T) {
+	for _, text := range []string{"r1 r2 r3", "l1 l2 r3", "r1 r2 r3 v0"} {
+		c := newCluster(t, 1)
+		changes, err := raftpb.ConfChangesFromString(text)
+		c.must(err)
+
+		for _, h := range c.hosts {
+			conf, err := h.ApplyConfChange(c.now, 1, &raftpb.ConfChangeV2{Changes: changes})
+			if err != nil || !slices.Equal(conf.GetVoters(), []uint64{1, 2, 3}) {
+				t.Fatalf("%s: ApplyConfChange returned %v and %v, want the three voters", text, conf, err)
+			}
+		}
+		c.propose(1, 1, "a")
+		c.run(time.Second)
+		c.wantApplied(1, "a")
 	}
 }

@@ -215,11 +215,17 @@ func (c *Core) lookup(now time.Duration, id ID) (*group, error) {
 	return nil, fmt.Errorf("group %d: %w", id, ErrUnknownGroup)
 }
 
-// ApplyConfChange applies a committed configuration change, and returns the new configuration.
+// ApplyConfChange applies a committed configuration change, and returns the new configuration. It rejects a change
+// that would leave no voter.
 func (c *Core) ApplyConfChange(now time.Duration, id ID, cc raftpb.ConfChangeI) (*raftpb.ConfState, error) {
 	g, err := c.lookup(now, id)
 	if err != nil {
 		return nil, err
+	}
+
+	// No leader appends such a change, but the program may have rejected some of its parts.
+	if g.members.RemovesLastVoter(cc.AsV2().GetChanges()) {
+		cc = new(raftpb.ConfChange)
 	}
 
 	var cs *raftpb.ConfState

@@ -81,26 +81,6 @@ func (a *attempt) changes() []*raftpb.ConfChangeSingle {
 	return cc.AsV2().GetChanges()
 }
 
-// removesAllVoters reports whether the attempt would leave the group without voters.
-func (a *attempt) removesAllVoters(g *group) bool {
-	changes := a.changes()
-	if len(changes) == 0 {
-		return false
-	}
-
-	voters := slices.Clone(g.members.Voters)
-	for _, change := range changes {
-		id := fabric.MemberID(change.GetNodeId())
-		switch change.GetType() {
-		case raftpb.ConfChangeAddNode:
-			voters = append(voters, id)
-		case raftpb.ConfChangeRemoveNode, raftpb.ConfChangeAddLearnerNode:
-			voters = slices.DeleteFunc(voters, func(voter fabric.MemberID) bool { return voter == id })
-		}
-	}
-	return len(voters) == 0
-}
-
 // newVoters returns the hosts that the attempt would add to the group's voters.
 func (a *attempt) newVoters(g *group) (ids []fabric.MemberID) {
 	for _, change := range a.changes() {
@@ -516,8 +496,8 @@ func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attemp
 		return nil
 	}
 
-	// A removal that has waited for another one may now concern the last voter. No replica could apply it.
-	if first.removesAllVoters(g) {
+	// A removal that has waited for another one may now concern the last voter. Every replica would reject it.
+	if g.members.RemovesLastVoter(first.changes()) {
 		return nil
 	}
 

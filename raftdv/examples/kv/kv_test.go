@@ -278,7 +278,7 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 		expect(t, m, "GET", "/none", "", http.StatusNotFound, "")
 		expect(t, m, "PUT", "/members/0", "", http.StatusBadRequest, "positive")
 		expect(t, m, "PUT", "/members/2", "nowhere", http.StatusServiceUnavailable, "no valid URL")
-		expect(t, m, "DELETE", "/members/1", "", http.StatusServiceUnavailable, "last member")
+		expect(t, m, "DELETE", "/members/1", "", http.StatusServiceUnavailable, "last voter")
 		expect(t, m, "PUT", "/a", "1", http.StatusNoContent, "")
 		expect(t, m, "GET", status.DebugPath, "", http.StatusOK, "incarnation")
 		expect(t, m, "GET", "/debug/metrics", "", http.StatusOK, `raftdv_health_cause{cause="unreachable"`)

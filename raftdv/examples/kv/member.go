@@ -59,8 +59,6 @@ type write struct {
 	Key, Value string
 }
 
-var errLastVoter = errors.New("the last member cannot be removed")
-
 func (o options) owner() owner { return owner{Member: o.id, Cluster: o.network.ClusterID} }
 
 func (o options) logFile() string { return filepath.Join(o.dir, "log.db") }
@@ -226,12 +224,12 @@ func (m *member) applyEntry(e *raftpb.Entry) error {
 		if err := proto.Unmarshal(e.GetData(), cc); err != nil {
 			return err
 		}
-		var result error
-		if cc.GetType() == raftpb.ConfChangeRemoveNode && slices.Equal(m.conf.GetVoters(), []uint64{cc.GetNodeId()}) {
-			cc.NodeId, result = nil, errLastVoter // Every member rejects the change in the same way.
+		conf, err := m.node.TryApplyConfChange(cc)
+		if err != nil && !errors.Is(err, raftdv.ErrLastVoter) {
+			return err
 		}
-		m.conf = m.node.ApplyConfChange(cc)
-		m.complete(cc.GetId(), result)
+		m.conf = conf
+		m.complete(cc.GetId(), err)
 	case len(e.GetData()) > 0: // A new leader appends an empty entry.
 		var w write
 		if err := decode(e.GetData(), &w); err != nil {
