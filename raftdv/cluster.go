@@ -35,23 +35,26 @@ type cluster struct {
 
 	mu      sync.Mutex // guards the fields below
 	dir     *stateDir
+	applied *appliedChanges
 	conf    *raftpb.ConfState
 	epoch   uint64
 	changed bool              // conf has changed since it was published
 	pending []change          // committed changes that the program has yet to apply
 	given   map[uint64]string // URLs from the program, which take precedence over those in the log
 
-	readmitted map[uint64]bool // removed members that may connect; see removal.go
+	readmitted map[uint64]bool   // removed members that may connect; see removal.go
+	recovered  *raftpb.HardState // replaces the storage's until the first Ready, or is nil; see applied_changes.go
 }
 
 // A change is a committed configuration change.
 type change struct {
 	index uint64
+	term  uint64
 	cc    *raftpb.ConfChangeV2
 }
 
 // openCluster locks the directory, and checks the configuration with which raft starts.
-func openCluster(self uint64, cfg *Config, pos position) (*cluster, error) {
+func openCluster(self uint64, cfg *Config, log raft.Storage, pos position) (*cluster, error) {
 	net := cfg.Network
 	dir, err := openStateDir(cfg.Dir, net.ClusterID, self)
 	if err != nil {
@@ -89,13 +92,29 @@ func openCluster(self uint64, cfg *Config, pos position) (*cluster, error) {
 	}
 
 	c.connected = c.urls()
-	if err := c.checkStart(pos); err != nil {
+	err = c.checkStart(pos)
+	if err == nil {
+		err = c.loadChanges(cfg.Dir, log)
+	}
+	if err != nil {
 		dir.close()
 		return nil, err
 	}
 
 	c.publish(pos.applied)
 	return c, nil
+}
+
+// loadChanges reads the applied changes from dir, and recovers the commit index from them.
+func (c *cluster) loadChanges(dir string, log raft.Storage) (err error) {
+	c.applied, err = readAppliedChanges(dir)
+	if err != nil {
+		return err
+	}
+
+	c.recovered, err = c.applied.recoverCommit(log)
+	c.replayed = max(c.replayed, c.recovered.GetCommit())
+	return err
 }
 
 // checkStart returns an error if raft would start with the wrong configuration, or with a voter that
@@ -273,10 +292,12 @@ func (c *cluster) check(cc *raftpb.ConfChangeV2) error {
 }
 
 // expect takes the configuration from the snapshot in rd, and records the changes that the program
-// must apply. It reports whether there are any.
+// must apply. It reports whether there are any. It may add a HardState to rd, which the program must get.
 func (c *cluster) expect(rd *raft.Ready) (changes bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	c.announceRecoveredCommit(rd)
 
 	// Raft has already switched to the snapshot's configuration, without a call of ApplyConfChange.
 	if !raft.IsEmptySnap(rd.Snapshot) {
@@ -293,7 +314,7 @@ func (c *cluster) expect(rd *raft.Ready) (changes bool, err error) {
 			return false, err
 		}
 		if cc != nil {
-			c.pending = append(c.pending, change{index: e.GetIndex(), cc: cc})
+			c.pending = append(c.pending, change{index: e.GetIndex(), term: e.GetTerm(), cc: cc})
 		}
 	}
 	return len(c.pending) > 0, nil
@@ -348,8 +369,20 @@ func (c *cluster) apply(cc *raftpb.ConfChangeV2, r *raft.RawNode) (*raftpb.ConfS
 		return proto.CloneOf(c.conf), err
 	}
 
+	// Once the directory is unlocked, it may belong to the member's next incarnation.
+	if c.dir.lock == nil {
+		return proto.CloneOf(c.conf), raft.ErrStopped
+	}
+
+	// The commit becomes durable before anything can act on the change.
 	next := c.pending[0]
-	if election.MembersOf(c.conf).RemovesLastVoter(cc.GetChanges()) {
+	leavesNoVoter := election.MembersOf(c.conf).RemovesLastVoter(cc.GetChanges())
+	record, err := c.applied.add(appliedChange{Index: next.index, Term: next.term, Rejected: leavesNoVoter})
+	if err != nil {
+		return proto.CloneOf(c.conf), fmt.Errorf("raftdv: %w", err)
+	}
+
+	if leavesNoVoter || record.Rejected {
 		// Raft is not told, which has the same effect as a change whose NodeId is 0.
 		conf := proto.CloneOf(c.conf)
 		rejection := fmt.Errorf("raftdv: configuration change %q at index %d: %w",

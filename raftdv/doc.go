@@ -43,6 +43,9 @@
 // To add a member, call [Node.ProposeConfChange] with the member's URL in the change's Context. Start
 // the new member with RestartNode, an empty Storage, and the URLs of itself and the current members.
 //
+// Before you switch a removed member off, wait until a majority of the remaining voters have applied its removal.
+// They may need its vote until then.
+//
 // Every member rejects a committed change that would remove or demote the last voter, where raft would panic. The
 // configuration stays as it is then. To learn of that, call [Node.TryApplyConfChange] in place of ApplyConfChange.
 //
@@ -52,7 +55,9 @@
 // neglected: it refuses to start, or it stops and reports the reason through [Node.Err].
 //
 //  1. Before calling Advance, write the Ready's HardState, Entries and Snapshot to disk, and sync
-//     if Ready.MustSync is set or there is a Snapshot. The Node cannot check this.
+//     if Ready.MustSync is set or there is a Snapshot. Also sync the HardState before storing your own
+//     snapshot or applied index. The Node cannot check this. It does remember the commit of each
+//     configuration change in Config.Dir, so that a crash brings no removed voter back.
 //  2. Before calling Advance, add the Entries and the Snapshot to raft.Config.Storage. Call Advance
 //     once for each Ready. An early or extra call is detected. Without a call, no further Ready arrives.
 //  3. Pass every committed configuration change to [Node.ApplyConfChange], in log order. To reject

@@ -68,3 +68,38 @@ func TestMembershipOfLaterVersionIsReportedAndKept(t *testing.T) {
 		t.Errorf("the file has become %s", got)
 	}
 }
+
+// The sample is from a single member that was asked to remove itself.
+func TestReleasedListOfChangesStaysReadable(t *testing.T) {
+	sample, err := os.ReadFile("testdata/dv-changes")
+	must(t, err)
+	a, err := readAppliedChanges("testdata")
+	must(t, err)
+
+	want := []appliedChange{{Index: 1, Term: 1}, {Index: 7, Term: 2, Rejected: true}}
+	if !reflect.DeepEqual(a.Changes, want) {
+		t.Errorf("the changes are %+v, want %+v", a.Changes, want)
+	}
+
+	dir := t.TempDir()
+	a, err = readAppliedChanges(dir)
+	must(t, err)
+	must(t, a.replace(want))
+	if got, _ := os.ReadFile(filepath.Join(dir, "dv-changes")); !bytes.Equal(got, sample) {
+		t.Errorf("the file is now written as %s", got)
+	}
+}
+
+func TestUnreadableListOfChangesIsReportedAndKept(t *testing.T) {
+	for content, want := range map[string]string{`{"version":2}`: format.ErrLater.Error(), `{"vers`: "is corrupt"} {
+		rc, cfg := single(t)
+		file := filepath.Join(cfg.Dir, "dv-changes")
+		must(t, os.WriteFile(file, []byte(content), 0o600))
+
+		_, err := RestartNode(rc, cfg)
+		wantError(t, err, want)
+		if got, _ := os.ReadFile(file); string(got) != content {
+			t.Errorf("the file has become %s", got)
+		}
+	}
+}

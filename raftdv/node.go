@@ -165,7 +165,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, bootstrap bool, failures c
 		n.limit = uncommittedLimit{max: c.MaxUncommittedEntriesSize, logger: c.Logger}
 		c.MaxUncommittedEntriesSize = 0
 	}
-	c.Storage = wire.Placeholders{Storage: n.storage}
+	c.Storage = wire.Placeholders{Storage: n.cluster.withRecoveredCommit(n.storage)}
 	n.raft, err = newRawNode(&c, peers, bootstrap, n.ctx.Done())
 	if err != nil {
 		return fmt.Errorf("raftdv: %w", err)
@@ -209,7 +209,7 @@ func (n *Node) openStorage(c *raft.Config, peers []raft.Peer) (position, error) 
 	if err != nil {
 		return position{}, err
 	}
-	n.cluster, err = openCluster(c.ID, &n.cfg, pos)
+	n.cluster, err = openCluster(c.ID, &n.cfg, c.Storage, pos)
 	if err != nil {
 		return position{}, err
 	}

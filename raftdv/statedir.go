@@ -20,7 +20,7 @@ import (
 	"github.com/raftdv/dv/internal/transport/datadir"
 )
 
-// membersFile is the file that a Node keeps in Config.Dir, besides those of the transport.
+// membersFile is a file that a Node keeps in Config.Dir, besides changesFile and those of the transport.
 const membersFile = "dv-members"
 
 // membersVersion is the format of membersFile. Only later formats state their version.

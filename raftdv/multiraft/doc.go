@@ -22,7 +22,9 @@
 //
 //  1. Receive every batch from [Host.Ready]. Write the Snapshot, Entries and HardState of each Ready,
 //     and make them visible through the group's raft.Storage.
-//  2. Sync once if any Ready has MustSync set or contains a snapshot.
+//  2. Sync once if any Ready has MustSync set or contains a snapshot. The host also sets MustSync if a
+//     Ready commits a configuration change, so do not leave the decision to a log that ignores it, as etcd's
+//     wal does. A replica that forgets such a commit may wait for ever for the votes of removed hosts.
 //  3. Apply each Ready's Snapshot and CommittedEntries. Pass configuration changes to
 //     [Host.ApplyConfChange].
 //  4. Call [Host.Advance] once for the batch, and only after the steps above.

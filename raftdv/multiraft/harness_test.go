@@ -43,6 +43,7 @@ func must(t *testing.T, err error) {
 type replica struct {
 	log     *raft.MemoryStorage
 	files   *teststream.Files // the received snapshots, if they are streamed
+	synced  *raftpb.HardState // as of the last Ready with MustSync
 	applied uint64
 	conf    *raftpb.ConfState
 	values  []string
@@ -235,6 +236,10 @@ func (m *member) handle(r *replica, rd Ready) (err error) {
 	err = errors.Join(err, r.log.Append(rd.Entries))
 	if err != nil {
 		return err
+	}
+
+	if rd.MustSync {
+		r.synced, _, _ = r.log.InitialState()
 	}
 
 	r.reads = append(r.reads, rd.ReadStates...)

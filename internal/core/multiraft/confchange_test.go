@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -64,5 +65,21 @@ func TestChangeThatLeavesNoVoterIsRejected(t *testing.T) {
 		c.propose(1, 1, "a")
 		c.run(time.Second)
 		c.wantApplied(1, "a")
+	}
+}
+
+// Raft limits the committed entries of a Ready, so the change may come after the Ready that has its commit index.
+func TestReadyThatCommitsChangeSyncsTheCommitIndex(t *testing.T) {
+	c := newCluster(t, 0)
+	typ, data, err := raftpb.MarshalConfChange(&raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(3))})
+	c.must(err)
+	s := newStore()
+	c.must(s.Append([]*raftpb.Entry{{Index: new(uint64(2)), Term: new(uint64(1)), Type: &typ, Data: data}}))
+	c.must(s.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(2))}))
+	c.add(1, 1, s)
+
+	rd := c.hosts[1].Ready(c.now)[0]
+	if len(rd.CommittedEntries) != 1 || !rd.MustSync || rd.HardState.GetCommit() != 2 {
+		t.Errorf("the Ready is %s, want the change, MustSync and the commit index 2", raft.DescribeReady(rd.Ready, nil))
 	}
 }

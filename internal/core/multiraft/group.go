@@ -390,6 +390,10 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 			g.reconfiguring = slices.ContainsFunc(rd.CommittedEntries, isConfChange)
 		}
 
+		if g.reconfiguring {
+			g.syncCommit(&rd)
+		}
+
 		idle := hasOnlyMessages(&rd)
 		for _, m := range c.merger.Merge(rd.Messages) {
 			// A leader may replicate entries while it writes them (Ongaro's thesis, section 10.2.1).
@@ -411,6 +415,18 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 
 		// The program has nothing to store or apply, so the group need not wait for a batch.
 		g.node.Advance(rd)
+	}
+}
+
+// syncCommit makes the program sync the commit index with rd. Raft does not ask for that, because a leader repeats the
+// index. But a replica that forgets the commit of a configuration change returns to the old voters, and if the removed
+// ones are gone, there may never be a leader again.
+func (g *group) syncCommit(rd *raft.Ready) {
+	rd.MustSync = true
+
+	// The index may have been in an earlier Ready, which the program did not have to sync.
+	if raft.IsEmptyHardState(rd.HardState) {
+		rd.HardState = &raftpb.HardState{Term: new(g.voteTerm), Vote: new(uint64(g.vote)), Commit: new(g.commit)}
 	}
 }
 

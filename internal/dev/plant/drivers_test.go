@@ -388,6 +388,27 @@ var driverBugs = []driverBug{
 		test: "TestReadThatTimesOutIsNotAnswered",
 	},
 	{
+		name: "the commit index is raised to an entry of another term",
+		file: "raftdv/applied_changes.go",
+		old:  "if term == c.Term {",
+		new:  "if term <= c.Term {",
+		test: "TestCommitIndexIsRaisedOnlyToChangeThatTheLogHas",
+	},
+	{
+		name: "the program is not told of a raised commit index",
+		file: "raftdv/cluster.go",
+		old:  "\tc.announceRecoveredCommit(rd)\n",
+		new:  "",
+		test: "TestCommitIndexIsRaisedOnlyToChangeThatTheLogHas",
+	},
+	{
+		name: "the index of a snapshot that is sent is not recorded",
+		file: "raftdv/snapshot.go",
+		old:  "\tn.snapshots.catchUps.opened(m.GetTo(), src.Metadata.GetIndex())\n",
+		new:  "",
+		test: "TestFollowerCatchesUpWithOneSnapshotUnderWrites",
+	},
+	{
 		name: "Advance counts for a batch that was not received",
 		file: "raftdv/multiraft/host.go",
 		old:  "h.outstanding && len(h.readyC) == 0",

@@ -117,6 +117,13 @@ var formatChanges = []driverBug{
 		test: "TestReleasedMembershipStaysReadable",
 	},
 	{
+		name: "dv-changes renames a key",
+		file: "raftdv/applied_changes.go",
+		old:  `json:"rejected,`,
+		new:  `json:"refused,`,
+		test: "TestReleasedListOfChangesStaysReadable",
+	},
+	{
 		name: "dv-lost-entries renames a key",
 		file: "raftdv/multiraft/losses.go",
 		old:  `json:"replaced,`,

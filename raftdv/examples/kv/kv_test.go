@@ -200,6 +200,17 @@ func TestMembersAreAddedAndRemovedThroughHTTP(t *testing.T) {
 	})
 }
 
+// The commit index of the removal does not reach the log's file.
+func TestMemberRestartsAloneAfterRemovingTheOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t}
+		members := c.bootstrap(2)
+		expect(t, members[0], "DELETE", "/members/2", "", http.StatusNoContent, "")
+		members[1].stop()
+		expect(t, c.restart(members[0]), "PUT", "/colour", "blue", http.StatusNoContent, "")
+	})
+}
+
 func TestSurvivorRecoversWithEveryAcknowledgedWrite(t *testing.T) {
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {

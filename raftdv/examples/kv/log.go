@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -81,10 +80,8 @@ func (l *log) owner() (o owner, ok bool) {
 
 // save returns once the snapshot, entries and hard state of rd are on stable storage.
 func (l *log) save(rd *raft.Ready) error {
-	// A new commit index can wait for the next write, because the leader repeats it. That is not so
-	// for a configuration change, after which the leader may be gone.
-	changes := slices.ContainsFunc(rd.CommittedEntries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
-	if rd.MustSync || !raft.IsEmptySnap(rd.Snapshot) || changes {
+	// A new commit index can wait for the next write, because the leader repeats it.
+	if rd.MustSync || !raft.IsEmptySnap(rd.Snapshot) {
 		if err := l.db.Update(func(tx *bolt.Tx) error { return l.write(tx, rd) }); err != nil {
 			return err
 		}
