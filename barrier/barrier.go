@@ -13,6 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/network"
 )
 
 const (
@@ -52,6 +53,7 @@ func Open(cfg Config) (*Barrier, error) {
 		}
 		return nil, err
 	}
+	network.WarnAboutTLS(network.Config(cfg.Network))
 
 	// The mesh also accepts a lower incarnation than before, so the clock may have been set back.
 	incarnation := uint64(fabric.NewLocalClock().Now().Nanos)

@@ -9,6 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/base/format"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
@@ -29,6 +30,7 @@ func openGroup(cfg Config) (*Group, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	network.WarnAboutTLS(network.Config(cfg.Network))
 	cfg = cfg.withDefaults()
 
 	started := time.Now()

@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/retention"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -19,7 +20,7 @@ import (
 // required. The zero value of every other field selects its default.
 type Config struct {
 	// Network connects the members. Its Peers must include every member that this one knows of at
-	// its first start.
+	// its first start. If TLS is set, it must authenticate both ends.
 	//
 	// As with etcd's rafthttp, whoever can connect to the listener can send raft messages, and can
 	// thereby read and replace the replicated data. A removed member is refused under its own ID while
@@ -161,6 +162,9 @@ func (c *Config) validate(rc *raft.Config) error {
 	errs.AddIf(c.LeaderPriority != 0 && !c.PlaceLeader,
 		"LeaderPriority is set, but has no effect without PlaceLeader: set PlaceLeader at all voters")
 
+	tlsErr := network.CheckMutualTLS(network.Config(c.Network))
+	errs.AddIf(tlsErr != nil, "Network: %w", tlsErr)
+
 	errs.AddIf(rc.Storage == nil, "raft.Config.Storage is nil: set it")
 	errs.AddIf(rc.ReadOnlyOption != raft.ReadOnlySafe,
 		"raft.Config.ReadOnlyOption is lease-based, but a new leader may be elected before a lease ends: "+
@@ -178,6 +182,9 @@ func (c *Config) validate(rc *raft.Config) error {
 
 	return errors.Join(errs...)
 }
+
+// warn logs the settings that are valid, but may be unsafe.
+func (c *Config) warn() { network.WarnAboutTLS(network.Config(c.Network)) }
 
 // transport returns the transport's settings, except for the callbacks.
 func (c *Config) transport(rc *raft.Config) transport.Config {

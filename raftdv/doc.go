@@ -100,8 +100,8 @@
 // None of them adds a duty.
 //
 // Config.Network, a [mesh.Config], selects the fabrics, and accepts the program's own listener,
-// dialer and TLS configuration. Without mutual TLS, anyone who can reach a member's URL can
-// act as a member.
+// dialer and TLS configuration. Without TLS, anyone who can reach a member's URL can act as a
+// member. TLS that does not authenticate both ends is refused; see docs/library/network.md.
 //
 // # Monitoring
 //

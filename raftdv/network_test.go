@@ -143,11 +143,11 @@ func checkRecoveryFromSnapshot(t *testing.T, c *testCluster) {
 	m.awaitRead(t, "r")
 }
 
-// Member 4 knows the cluster ID and accepts any server. Only its certificate differs.
+// Member 4 knows the cluster ID and accepts member 1. Only its certificate differs.
 func TestMutualTLSKeepsOutUnknownMemberWithoutCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		config, other := mutualTLS(), mutualTLS()
-		other.InsecureSkipVerify = true
+		other.RootCAs = config.RootCAs
 		for _, trusted := range []bool{false, true} {
 			c := newCluster(t, Config{})
 			c.connect = overTLS(config)

@@ -204,6 +204,7 @@ func (n *Node) openStorage(c *raft.Config, peers []raft.Peer) (position, error) 
 	if err := n.cfg.validate(c); err != nil {
 		return position{}, err
 	}
+	n.cfg.warn()
 
 	pos, err := positionOf(c, peers)
 	if err != nil {

@@ -59,6 +59,7 @@ type Config struct {
 	// members, set Certificates, RootCAs and ClientCAs, and set ClientAuth to
 	// tls.RequireAndVerifyClientCert. A member's certificate must be valid for the host of its URL.
 	// If TLS is nil, members are not authenticated and the stream fabric is not encrypted.
+	// docs/library/network.md says which weaker settings are refused, and how to renew certificates.
 	TLS *tls.Config
 	// Verify, if not nil, returns an error unless the certificate at the other end of a connection
 	// belongs to the given member. It is called concurrently, for dialed and accepted connections, and
@@ -108,8 +109,8 @@ type Config struct {
 	// DNS lookup is repeated. The default is 2s.
 	RetryInterval time.Duration
 
-	// Logger receives the log of the mesh and of the package that runs on it. By default, nothing is
-	// logged.
+	// Logger receives the log of the mesh and of the package that runs on it. By default, the mesh
+	// logs nothing, and warnings about TLS go to slog.Default.
 	Logger *slog.Logger
 }
 

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/errlist"
 	"github.com/raftdv/dv/internal/base/limit"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/network/bootstrap"
@@ -191,18 +190,4 @@ func (s *ownServer) serve() error {
 func (s *ownServer) close() {
 	s.http.Close()
 	s.listener.Close() // The HTTP server does not know the listener until serve has started.
-}
-
-// CheckMutualTLS returns an error if c uses TLS, but does not authenticate both ends of a connection.
-func CheckMutualTLS(c Config) error {
-	if c.TLS == nil || c.Verify != nil {
-		return nil
-	}
-
-	var errs errlist.List
-	errs.Require(c.TLS.ClientAuth == tls.RequireAndVerifyClientCert,
-		"anyone could receive the group's messages: set TLS.ClientAuth to RequireAndVerifyClientCert")
-	errs.AddIf(c.TLS.InsecureSkipVerify || c.TLS.ServerName != "",
-		"with TLS.InsecureSkipVerify or TLS.ServerName, any certificate holder could impersonate any member: set Verify")
-	return errors.Join(errs...)
 }

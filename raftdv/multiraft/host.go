@@ -24,6 +24,7 @@ import (
 	"github.com/raftdv/dv/internal/base/errlist"
 	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/core/retention"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/raftlog"
 )
@@ -88,7 +89,7 @@ type Config struct {
 	// ID identifies the host, and is its raft ID in every group. It is required.
 	ID fabric.MemberID
 	// Network describes how the hosts reach each other. Its Peers are required. A host accepts
-	// no unknown hosts.
+	// no unknown hosts. If TLS is set, it must authenticate both ends.
 	Network mesh.Config
 	// Dir is the directory for the host's own files. It is required, is created if necessary, belongs
 	// to one host, and must be kept across restarts.
@@ -175,6 +176,7 @@ func Start(cfg Config) (*Host, error) {
 	self := slog.String("local-member-id", cfg.ID.String())
 	failureLog := cmp.Or(cfg.Network.Logger, slog.Default()).With(self)
 
+	network.WarnAboutTLS(network.Config(cfg.Network))
 	cfg.Network = cfg.Network.WithDefaults()
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, defaultRetryTimeout)
 	cfg.SnapshotRate = cmp.Or(cfg.SnapshotRate, defaultSnapshotRate)
@@ -250,7 +252,7 @@ func (c *Config) core(incarnation uint64) core.Config {
 // validate returns an error that lists every problem of c.
 func (c *Config) validate() error {
 	coreConfig := c.core(1) // The incarnation is not known until the directory is locked.
-	errs := errlist.List{coreConfig.Validate(), c.Network.Validate()}
+	errs := errlist.List{coreConfig.Validate(), c.Network.Validate(), network.CheckMutualTLS(network.Config(c.Network))}
 	errs.AddIf(c.Dir == "", "Config.Dir is empty: set a directory that is kept across restarts")
 	errs.AddIf(c.RetryTimeout < 0, "RetryTimeout is negative: use a positive duration, or 0 for the default")
 	errs.AddIf(c.CatchUpTimeout < 0, "CatchUpTimeout is negative: use a positive duration, or 0 for the default")

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"slices"
@@ -267,6 +268,8 @@ func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
 			"Config.Dir is empty": func(c *Config) { c.Dir = "" },
 			"SnapshotRate":        func(c *Config) { c.SnapshotRate = -1 },
 			"Heartbeat":           func(c *Config) { c.Heartbeat = time.Microsecond },
+			"CatchUpTimeout":      func(c *Config) { c.CatchUpTimeout = -1 },
+			"client certificate":  func(c *Config) { c.Network.TLS = new(tls.Config) },
 		} {
 			cfg := single(t)
 			change(&cfg)

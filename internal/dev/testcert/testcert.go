@@ -65,6 +65,8 @@ type Request struct {
 	Usages []x509.ExtKeyUsage
 	// Key is the subject's private key. The default is a new ECDSA P-256 key.
 	Key crypto.Signer
+	// NotAfter is the end of the certificate's validity. The default is the year 2100.
+	NotAfter time.Time
 }
 
 // Issue returns a client and server certificate for the given IP addresses and DNS names.
@@ -82,7 +84,7 @@ func (a *Authority) IssueRequest(r Request) tls.Certificate {
 		r.Usages = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	}
 
-	template := &x509.Certificate{KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: r.Usages}
+	template := &x509.Certificate{KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: r.Usages, NotAfter: r.NotAfter}
 	if len(r.Hosts) > 0 {
 		template.Subject.CommonName = r.Hosts[0]
 	}
@@ -179,10 +181,12 @@ func (a *Authority) Expire(info transport.TLSInfo) error {
 	return writePEM(info.CertFile, "CERTIFICATE", pair.Certificate...)
 }
 
-// sign sets the template's validity period, and returns it as a certificate for the subject's key.
+// sign completes the template's validity period, and returns it as a certificate for the subject's key.
 func (a *Authority) sign(template *x509.Certificate, subject crypto.Signer) *x509.Certificate {
 	template.NotBefore = time.Date(1999, time.January, 1, 0, 0, 0, 0, time.UTC)
-	template.NotAfter = time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
+	if template.NotAfter.IsZero() {
+		template.NotAfter = time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
+	}
 	der := must(x509.CreateCertificate(rand.Reader, template, a.Certificate, subject.Public(), a.key))
 	return must(x509.ParseCertificate(der))
 }
