@@ -128,9 +128,10 @@ func TestLeaderCommitsWhatItAcceptsWhileAFollowerCompetes(t *testing.T) {
 		values := mixedSizes(300)
 		own, forwarded := values[:150], values[150:]
 
+		// Each member proposes two large values within one sync.
 		var wg sync.WaitGroup
-		wg.Go(func() { c.members[2].offer(t, forwarded, time.Millisecond) })
-		accepted := leader.offer(t, own, time.Millisecond)
+		wg.Go(func() { c.members[2].offer(t, forwarded, c.syncTime/20) })
+		accepted := leader.offer(t, own, c.syncTime/20)
 		wg.Wait()
 		if len(accepted) == len(own) {
 			t.Error("the leader has refused nothing")

@@ -102,8 +102,8 @@ var driverBugs = []driverBug{
 	{
 		name: "an attempt is finished before raft has seen it",
 		file: "internal/transport/step_attempts.go",
-		old:  "err := st.stepAdmitted(ctx, p,",
-		new:  "st.finishAttempts(attempts...)\n\terr := st.stepAdmitted(ctx, p,",
+		old:  "err := st.stepAdmitted(ctx, p, []",
+		new:  "st.finishAttempts(attempts...)\n\terr := st.stepAdmitted(ctx, p, []",
 		test: "TestAttemptIsReportedAsDroppedOnlyAfterRaftHasSeenIt",
 	},
 	{
@@ -112,6 +112,42 @@ var driverBugs = []driverBug{
 		old:  "\tst.finishAttempts(attempts...)\n",
 		new:  "",
 		test: "TestAttemptIsReportedAsDroppedOnlyAfterRaftHasSeenIt",
+	},
+	{
+		name:    "an attempt is finished while a Node holds it",
+		file:    "internal/transport/step_attempts.go",
+		old:     "\t\tif err == nil {\n\t\t\tcontinue\n\t\t}\n",
+		new:     "",
+		test:    "TestHeldProposalsAreCommittedOnce",
+		testDir: "raftdv",
+	},
+	{
+		name: "attempts of different terms share a proposal",
+		file: "internal/transport/step_attempts.go",
+		old:  " || m.GetTerm() != attempts[0].GetTerm()",
+		new:  "",
+		test: "TestQueuedAttemptsShareAProposalOnlyWithinOneTermAndOneAppend",
+	},
+	{
+		name: "a proposal overtakes the attempts that a Node holds",
+		file: "raftdv/rawnode.go",
+		old:  "r.release() // It must not",
+		new:  "// It must not",
+		test: "TestHeldProposalsKeepTheirPlace",
+	},
+	{
+		name: "a Node does not announce its last commit",
+		file: "raftdv/ready.go",
+		old:  "\t\t\tn.send(nil)\n",
+		new:  "",
+		test: "TestNextAppendAnnouncesACommitUnlessNoneFollows",
+	},
+	{
+		name: "a Node holds no attempts",
+		file: "raftdv/pace.go",
+		old:  "self && !removing",
+		new:  "self && removing",
+		test: "TestCommitDoesNotWaitForTheNextWrite",
 	},
 	{
 		name: "a read takes the answer to an earlier question",
