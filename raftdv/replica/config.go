@@ -1,0 +1,111 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/errlist"
+	"github.com/raftdv/dv/raftdv"
+)
+
+// Config holds the settings of a [Replica]. ID, Dir and Network are required. The zero value of every other field
+// selects its default.
+type Config struct {
+	// Config holds the settings of the replica's Node. Dir also holds the log and the snapshots. RetryTimeout limits
+	// every call whose context has no deadline. The election timeout is ten times TickInterval. Fallback must not be
+	// set.
+	raftdv.Config
+
+	// ID identifies this member. Network.Peers must have its URL.
+	ID fabric.MemberID
+	// Bootstrap starts a new cluster, whose voters are the members in Network.Peers. Set it at each of them, with the
+	// same Peers, and never at a member that is added later. It has no effect once Dir holds a log.
+	Bootstrap bool
+
+	// SnapshotAfter is the number of bytes that the log takes in memory between two snapshots. The default is 64 MiB.
+	// Raise it if the state is much larger than that, or the replica spends its time saving it.
+	//
+	// The replica normally holds 1.25 times as much, and a leader up to MaxCatchUpBytes more. If the log grows by 16
+	// times as much while one snapshot is being written, the member pauses until the snapshot is complete.
+	SnapshotAfter int64
+
+	// Disk stores the log and the snapshots. The default is DirDisk(Dir). Set it to inject faults or delays in a test.
+	Disk Disk
+}
+
+const (
+	defaultSnapshotAfter = 64 << 20
+	defaultTimeout       = 10 * time.Second
+
+	electionTicks = 10
+	// maxMessageBytes and maxInflightMessages limit the appends on their way to each follower.
+	maxMessageBytes     = 1 << 20
+	maxInflightMessages = 512
+	// maxUncommittedBytes limits the commands that a leader has accepted but not committed.
+	maxUncommittedBytes = 256 << 20
+)
+
+func (c Config) withDefaults() Config {
+	c.SnapshotAfter = cmp.Or(c.SnapshotAfter, defaultSnapshotAfter)
+	c.RetryTimeout = cmp.Or(c.RetryTimeout, defaultTimeout)
+	if c.Disk == nil {
+		c.Disk = DirDisk(c.Dir)
+	}
+	return c
+}
+
+// validate returns an error that lists every problem of c, except for those that the Node reports.
+func (c *Config) validate() error {
+	var errs errlist.List
+	errs.AddIf(c.ID == 0, "Config.ID is 0: give each member a positive ID")
+	errs.AddIf(c.Dir == "", "Config.Dir is empty: name a directory for this member's data")
+	errs.AddIf(c.SnapshotAfter < 0, "Config.SnapshotAfter is negative: use a number of bytes, or 0 for the default")
+	errs.AddIf(c.Fallback, "Config.Fallback is set, but a replica has no transport of its own: unset it")
+	return errors.Join(errs...)
+}
+
+func (c *Config) logger() *slog.Logger {
+	return cmp.Or(c.Network.Logger, slog.Default()).With(slog.String("local-member-id", c.ID.String()))
+}
+
+// nodeDir returns the directory of the Node in the given cluster. The name depends on the cluster so that the record
+// with which Recover changes the cluster also gives the Node an empty directory.
+func (c *Config) nodeDir(cluster uint64) string {
+	return filepath.Join(c.Dir, fmt.Sprintf("node-%d", cluster))
+}
+
+// startNode starts the Node on s.
+func (c *Config) startNode(s *storage) (*raftdv.Node, error) {
+	raftConfig := &raft.Config{
+		ID:                        uint64(c.ID),
+		Storage:                   s,
+		ElectionTick:              electionTicks,
+		HeartbeatTick:             1,
+		MaxSizePerMsg:             maxMessageBytes,
+		MaxInflightMsgs:           maxInflightMessages,
+		MaxUncommittedEntriesSize: maxUncommittedBytes,
+		PreVote:                   true,
+		CheckQuorum:               true,
+	}
+	nodeConfig := c.Config
+	nodeConfig.Dir = c.nodeDir(c.Network.ClusterID)
+	if !c.Bootstrap || !s.log.isEmpty() {
+		return raftdv.RestartNode(raftConfig, nodeConfig)
+	}
+
+	// A later member replays these entries, and needs the URL of a voter that has left since.
+	var peers []raft.Peer
+	for _, id := range slices.Sorted(maps.Keys(c.Network.Peers)) {
+		peers = append(peers, raft.Peer{ID: uint64(id), Context: []byte(c.Network.Peers[id])})
+	}
+	return raftdv.StartNode(raftConfig, peers, nodeConfig)
+}

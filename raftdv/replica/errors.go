@@ -1,0 +1,29 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+)
+
+// These errors are returned wrapped, so test for them with errors.Is.
+var (
+	// ErrUnknownOutcome means that a command or a change of members may or may not take effect, even after the call
+	// has returned. The error also wraps the reason, such as context.DeadlineExceeded.
+	ErrUnknownOutcome = errors.New("replica: the outcome of the request is unknown")
+	// ErrClosed means that [Replica.Close] has been called.
+	ErrClosed = errors.New("replica: closed")
+	// ErrDamaged means that a file in Config.Dir is missing, or does not hold what was written. The error names the
+	// file.
+	ErrDamaged = errors.New("the directory is damaged")
+)
+
+// damaged returns an ErrDamaged for the file name. The format completes a sentence that begins with that name.
+func damaged(name, format string, args ...any) error {
+	return fmt.Errorf("%w: %s %s: remove this member from the cluster, and add one with a new ID and an empty directory",
+		ErrDamaged, name, fmt.Sprintf(format, args...))
+}
+
+// writeFailed explains an error of the disk in writing the file name.
+func writeFailed(name string, err error) error {
+	return fmt.Errorf("write %s: %w: make room or repair the disk, and open the replica again", name, err)
+}

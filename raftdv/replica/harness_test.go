@@ -1,0 +1,241 @@
+package replica
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/memnet"
+	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/memdisk"
+	"github.com/raftdv/dv/internal/dev/testlog"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// wantError fails the test unless err wraps want, and wraps ErrUnknownOutcome exactly if unknown is set.
+func wantError(t *testing.T, err, want error, unknown bool) {
+	t.Helper()
+	if !errors.Is(err, want) || errors.Is(err, ErrUnknownOutcome) != unknown {
+		t.Fatalf("got the error %v, want %v with an outcome that is unknown: %t", err, want, unknown)
+	}
+}
+
+// wantRefusal fails the test unless err contains text, and the outcome is known.
+func wantRefusal(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) || errors.Is(err, ErrUnknownOutcome) {
+		t.Fatalf("got the error %v, want a refusal that says %q", err, text)
+	}
+}
+
+// A list is a state machine that keeps its commands. The result of each is its position, from 1.
+type list struct {
+	commands   []string
+	restores   int
+	beforeSave func() error // if not nil, is called before a snapshot is written
+}
+
+func (l *list) Apply(command []byte) int {
+	l.commands = append(l.commands, string(command))
+	return len(l.commands)
+}
+
+func (l *list) Save() func(io.Writer) error {
+	commands := l.commands
+	return func(w io.Writer) error {
+		if l.beforeSave != nil {
+			if err := l.beforeSave(); err != nil {
+				return err
+			}
+		}
+		return json.NewEncoder(w).Encode(commands)
+	}
+}
+
+func (l *list) Restore(r io.Reader) error {
+	l.restores++
+	l.commands = nil
+	return json.NewDecoder(r).Decode(&l.commands)
+}
+
+// A cluster runs replicas of lists in virtual time.
+type cluster struct {
+	*testing.T
+	network  memnet.Network
+	root     string
+	founders int
+	template Config
+	members  map[fabric.MemberID]*member
+	disks    map[fabric.MemberID]*memdisk.Disk
+	want     []string // the commands that put has committed
+}
+
+type member struct {
+	*Replica[int]
+	list *list
+}
+
+// testSnapshotAfter is the size of about eight short commands.
+const testSnapshotAfter = 8 * (entryOverhead + 12)
+
+// inCluster calls test with a cluster whose founders have the IDs from 1, and have not been started.
+func inCluster(t *testing.T, founders int, test func(c *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{
+			T:        t,
+			root:     t.TempDir(),
+			founders: founders,
+			members:  map[fabric.MemberID]*member{},
+			disks:    map[fabric.MemberID]*memdisk.Disk{},
+		}
+		c.template.SnapshotAfter = testSnapshotAfter
+		c.template.Network.Logger = testlog.Slog(t, slog.LevelError)
+		defer c.network.Close()
+		defer func() {
+			for _, m := range c.members {
+				m.Close()
+			}
+		}()
+		test(c)
+	})
+}
+
+func urlOf(id fabric.MemberID) string { return fmt.Sprintf("http://10.0.0.%d:2380", id) }
+
+// config returns the settings of a member, without a listener.
+func (c *cluster) config(id fabric.MemberID) Config {
+	if c.disks[id] == nil {
+		c.disks[id] = memdisk.New(uint64(id))
+	}
+	cfg := c.template
+	cfg.ID = id
+	cfg.Bootstrap = int(id) <= c.founders
+	cfg.Dir = filepath.Join(c.root, id.String())
+	cfg.Disk = c.disks[id]
+	cfg.Network.Peers = map[fabric.MemberID]string{id: urlOf(id)}
+	for founder := range fabric.MemberID(c.founders) {
+		cfg.Network.Peers[founder+1] = urlOf(founder + 1)
+	}
+	return cfg
+}
+
+func (c *cluster) attach(network *mesh.Config, id fabric.MemberID) {
+	var err error
+	network.Listener, network.Dial, err = c.network.Attach(urlOf(id))
+	must(c, err)
+}
+
+func (c *cluster) open(cfg Config, l *list) error {
+	c.attach(&cfg.Network, cfg.ID)
+	r, err := Open(cfg, l)
+	if err == nil {
+		c.members[cfg.ID] = &member{Replica: r, list: l}
+	}
+	return err
+}
+
+func (c *cluster) start(ids ...fabric.MemberID) {
+	c.Helper()
+	for _, id := range ids {
+		must(c, c.open(c.config(id), new(list)))
+	}
+}
+
+// cutPower stops members at the same instant, and loses what they have not synced.
+func (c *cluster) cutPower(ids ...fabric.MemberID) {
+	for _, id := range ids {
+		c.disks[id].FailAfter(0, errCrash)
+	}
+	for _, id := range ids {
+		c.members[id].Close()
+		c.disks[id].CutPower(0)
+	}
+}
+
+func (c *cluster) within(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(c.Context(), d)
+	c.Cleanup(cancel)
+	return ctx
+}
+
+// put commits n commands through a member, and checks their results.
+func (c *cluster) put(id fabric.MemberID, n int) {
+	c.Helper()
+	for range n {
+		command := fmt.Sprintf("%03d", len(c.want))
+		got, err := c.members[id].Propose(c.Context(), []byte(command))
+		must(c, err)
+		c.want = append(c.want, command)
+		if got != len(c.want) {
+			c.Fatalf("command %d has the result %d at member %v", len(c.want), got, id)
+		}
+	}
+}
+
+// check checks that members have applied exactly the commands in c.want.
+func (c *cluster) check(ids ...fabric.MemberID) {
+	c.Helper()
+	for _, id := range ids {
+		var got []string
+		m := c.members[id]
+		must(c, m.Read(c.Context(), func() { got = m.list.commands }))
+		if !slices.Equal(got, c.want) {
+			c.Fatalf("member %v has applied %q, want %q", id, got, c.want)
+		}
+	}
+}
+
+// checkMembers checks the voters and the learners, which want has in the form "[1 2] [3]".
+func (c *cluster) checkMembers(at fabric.MemberID, want string) {
+	c.Helper()
+	voters, learners, err := c.members[at].Members(c.Context())
+	must(c, err)
+	if got := fmt.Sprint(voters, learners); got != want {
+		c.Fatalf("member %v has the voters and learners %s, want %s", at, got, want)
+	}
+}
+
+// roles returns the leader and a follower among the founders.
+func (c *cluster) roles() (leader, follower fabric.MemberID) {
+	c.Helper()
+	c.check(1)
+	leader = c.members[1].Leader()
+	return leader, leader%fabric.MemberID(c.founders) + 1
+}
+
+// files returns the names on a member's disk that begin with prefix.
+func (c *cluster) files(id fabric.MemberID, prefix string) []string {
+	synctest.Wait()
+	names, _ := c.disks[id].List()
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
+}
+
+// awaitFailure waits until a member has stopped, and checks the reason.
+func (c *cluster) awaitFailure(id fabric.MemberID, want error) {
+	c.Helper()
+	select {
+	case <-c.members[id].Done():
+	case <-time.After(time.Minute):
+	}
+	wantError(c.T, c.members[id].Err(), want, false)
+}

@@ -1,0 +1,135 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv"
+)
+
+// Members returns the members of the cluster, in ascending order. It is linearizable, like [Replica.Read].
+func (r *Replica[R]) Members(ctx context.Context) (voters, learners []fabric.MemberID, err error) {
+	err = r.Read(ctx, func() {
+		voters = memberIDs(r.conf.GetVoters())
+		learners = memberIDs(r.conf.GetLearners())
+	})
+	return voters, learners, err
+}
+
+func memberIDs(ids []uint64) (members []fabric.MemberID) {
+	for _, id := range ids {
+		members = append(members, fabric.MemberID(id))
+	}
+	slices.Sort(members)
+	return members
+}
+
+// Add adds the member id, which listens at url, as a learner. A learner serves Propose and Read, but does not count for
+// the majority. Add may be repeated until the member is promoted. It returns an error if id is a voter or has been
+// removed, and otherwise the errors of [Replica.Propose].
+func (r *Replica[R]) Add(ctx context.Context, id fabric.MemberID, url string) error {
+	if id == 0 {
+		return errors.New("replica: cannot add member 0: give each member a positive ID")
+	}
+	if _, err := r.cfg.Network.ParseURL(url); err != nil {
+		return fmt.Errorf("replica: cannot add member %v: %w", id, err)
+	}
+	return r.change(ctx, raftpb.ConfChangeAddLearnerNode, id, url)
+}
+
+// Promote makes this member a voter, unless it is one. It first waits until the member has caught up, so that the
+// majority never depends on a member that does not work. Give ctx a deadline that allows for the transfer of a
+// snapshot. The errors are those of [Replica.Propose].
+func (r *Replica[R]) Promote(ctx context.Context) error {
+	voters, _, err := r.Members(ctx)
+	if err != nil {
+		return fmt.Errorf("replica: wait for member %v to catch up, which requires that it has been added: %w", r.cfg.ID, err)
+	}
+	if slices.Contains(voters, r.cfg.ID) {
+		return nil
+	}
+	return r.change(ctx, raftpb.ConfChangeAddNode, r.cfg.ID, "")
+}
+
+// Remove removes a voter or a learner, whose replica then stops with [raftdv.ErrRemoved]. If a majority of the remaining
+// voters is not running, the cluster stops until it is. Remove returns an error if id is not a member,
+// [raftdv.ErrLastVoter] if it is the only voter, and otherwise the errors of [Replica.Propose].
+func (r *Replica[R]) Remove(ctx context.Context, id fabric.MemberID) error {
+	ctx, cancel := r.withDeadline(ctx)
+	defer cancel()
+
+	err := r.change(ctx, raftpb.ConfChangeRemoveNode, id, "")
+	if id != r.cfg.ID {
+		return err
+	}
+
+	// The program may exit as soon as Remove returns, but the others may need this member until they know of the commit.
+	if err == nil {
+		select {
+		case <-r.ctx.Done():
+			err = fmt.Errorf("%w: %w", ErrUnknownOutcome, r.Err())
+		case <-ctx.Done():
+			err = fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
+		}
+	}
+	if errors.Is(err, raftdv.ErrRemoved) {
+		return nil
+	}
+	return err
+}
+
+// change commits a change of members, and waits until this member has applied it.
+func (r *Replica[R]) change(ctx context.Context, typ raftpb.ConfChangeType, member fabric.MemberID, url string) error {
+	return r.request(ctx, func(ctx context.Context, id uint64) error {
+		cc := &raftpb.ConfChange{Id: &id, Type: &typ, NodeId: new(uint64(member)), Context: []byte(url)}
+		return r.node.ProposeConfChange(ctx, cc)
+	}).writeError()
+}
+
+// applyChange applies the change of members in e, or rejects it. The caller must hold mu.
+func (r *Replica[R]) applyChange(e *raftpb.Entry) error {
+	cc := new(raftpb.ConfChange)
+	if e.GetType() != raftpb.EntryConfChange || proto.Unmarshal(e.GetData(), cc) != nil {
+		return unknownEntry(e)
+	}
+
+	rejection := checkChange(cc, r.conf)
+	if rejection != nil {
+		cc.NodeId = nil
+	}
+	conf, err := r.node.TryApplyConfChange(cc)
+	if errors.Is(err, raftdv.ErrLastVoter) {
+		rejection = err
+	} else if err != nil {
+		return err
+	}
+
+	r.conf = conf
+	r.requests.complete(cc.GetId(), outcome[R]{err: rejection})
+	return nil
+}
+
+// checkChange returns an error if cc must be rejected in the configuration conf. The proposer cannot decide that,
+// because another change may be committed first.
+func checkChange(cc *raftpb.ConfChange, conf *raftpb.ConfState) error {
+	id := fabric.MemberID(cc.GetNodeId())
+	isVoter := slices.Contains(conf.GetVoters(), cc.GetNodeId())
+	isMember := isVoter || slices.Contains(conf.GetLearners(), cc.GetNodeId())
+
+	switch {
+	case cc.GetId() == 0: // The change adds one of the first voters.
+		return nil
+	case cc.GetType() == raftpb.ConfChangeAddLearnerNode && isVoter: // Raft would demote it.
+		return fmt.Errorf("replica: cannot add member %v, because it is a voter already: give a new member a new ID", id)
+	case cc.GetType() != raftpb.ConfChangeAddLearnerNode && !isMember: // A promotion would add it again.
+		return fmt.Errorf("replica: %v is not a member: it has been removed, or was never added", id)
+	}
+	return nil
+}
