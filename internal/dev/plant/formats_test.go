@@ -124,6 +124,20 @@ var formatChanges = []driverBug{
 		test: "TestReleasedListOfChangesStaysReadable",
 	},
 	{
+		name: "a replica's record exchanges two IDs",
+		file: "raftdv/replica/format.go",
+		old:  "Cluster, Member    uint64",
+		new:  "Member, Cluster uint64",
+		test: "TestDirectoryOfFormat1StaysReadable",
+	},
+	{
+		name: "a replica's command has a shorter header",
+		file: "raftdv/replica/format.go",
+		old:  "data[commandHeaderSize:len(data)",
+		new:  "data[commandHeaderSize-1:len(data)",
+		test: "TestDirectoryOfFormat1StaysReadable",
+	},
+	{
 		name: "dv-lost-entries renames a key",
 		file: "raftdv/multiraft/losses.go",
 		old:  `json:"replaced,`,
