@@ -52,9 +52,7 @@ func (s *service) sendBody(class fabric.Class, kind byte, body []byte) (seq uint
 
 	s.sendControls() // An application that keeps the window full must not starve them.
 
-	s.scratch = append(s.scratch[:0], kind)
-	s.scratch = append(s.scratch, body...)
-	return s.endpoint.SendWhileFull(s.now, class, s.scratch)
+	return s.endpoint.SendWhileFull(s.now, class, []byte{kind}, body)
 }
 
 // sendLarge starts to send a file as a large message. Unless it fails, it takes ownership of the file,

@@ -58,7 +58,6 @@ type service struct {
 	events       []event
 	ready        []event
 	acknowledged []acknowledgement
-	scratch      []byte
 }
 
 // startService returns the service and the endpoint of a process that has just started. The error wraps

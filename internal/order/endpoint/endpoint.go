@@ -201,11 +201,12 @@ func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint6
 	return e.SendWhileFull(now, class, body)
 }
 
-// SendWhileFull is like Send, but also sends while the event queue is full.
-func (e *Endpoint) SendWhileFull(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
+// SendWhileFull is like Send, but also sends while the event queue is full. The body is the concatenation
+// of the parts.
+func (e *Endpoint) SendWhileFull(now Instant, class fabric.Class, parts ...[]byte) (seq uint64, err error) {
 	e.setNow(now)
 	opensTurn := !e.core.viewChange.InTurn()
-	seq, err = e.core.send(now.Clock.Nanos, class, body)
+	seq, err = e.core.send(now.Clock.Nanos, class, parts...)
 	if err != nil {
 		return 0, err
 	}

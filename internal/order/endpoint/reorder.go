@@ -155,7 +155,7 @@ func (c *core) offerQueue(q *reorderQueue, n int) int {
 
 	for i := range n {
 		m := &q.messages[i]
-		if limited && c.streams[rank].isFull(MaxWindow, MaxWindowBytes, m.body) {
+		if limited && c.streams[rank].isFull(MaxWindow, MaxWindowBytes, len(m.body)) {
 			return i // dropStable makes room when retained frames have reached all members.
 		}
 

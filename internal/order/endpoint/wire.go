@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -83,6 +84,17 @@ func appendMessage(dst []byte, m *message, self fabric.MemberID) []byte {
 	dst = binary.AppendUvarint(dst, uint64(m.from.Generation))
 
 	return append(dst, m.body...)
+}
+
+// newFrame returns the frame body with which the sender of m sends the concatenated parts. m must have no
+// body yet.
+func newFrame(m *message, parts [][]byte) []byte {
+	// Both slices normally stay on the stack.
+	header := appendMessage(make([]byte, 0, typicalHeader), m, m.from.Member)
+	all := append(make([][]byte, 0, 3), header)
+
+	// Unlike make, Join does not clear the memory that it is about to fill.
+	return bytes.Join(append(all, parts...), nil)
 }
 
 // parseView decodes the view in f. It returns nil if f is another kind of frame.
