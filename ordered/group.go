@@ -43,6 +43,7 @@ type Group struct {
 	largeSends    map[uint64]largeSend // keyed by the ID of the upload
 	blockedSends  waitList             // calls of Send
 	blockedCalls  waitList             // all other calls that wait
+	postponement  postponement
 
 	spool          *spool
 	largeTurn      chan struct{} // held by the call of SendLarge whose transfer is running; capacity 1

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"runtime"
 	"sync"
 	"time"
 
@@ -54,6 +55,7 @@ type loop struct {
 	// peers whose Deliver call is blocked.
 	process func(batch []input, waiting []fabric.MemberID) int
 	closing <-chan struct{} // closed when the group closes
+	tickDue chan struct{}   // see tickSoon; capacity 1
 
 	mu           sync.Mutex // guards the fields below
 	queue        []input
@@ -76,6 +78,7 @@ func (l *loop) init(process func([]input, []fabric.MemberID) int, closing <-chan
 	l.running = true // block processing until begin is called
 	l.progress = sync.NewCond(&l.mu)
 	l.handover = make(chan struct{}, 1)
+	l.tickDue = make(chan struct{}, 1)
 	l.blocked = map[fabric.MemberID]int{}
 
 	l.timer = time.AfterFunc(time.Hour, func() { l.input(input{kind: inputTick}) })
@@ -167,6 +170,19 @@ func (l *loop) background() {
 		l.mu.Lock()
 		l.work(-1)
 		l.mu.Unlock()
+	}
+}
+
+// tickSoon requests a tick after the goroutines that are ready to run have had their turn. It does not block.
+func (l *loop) tickSoon() { chans.Signal(l.tickDue) }
+
+// serveTicks adds the ticks that tickSoon requests, until the group is closed. The background goroutine cannot
+// do that, because it must never wait for space in the queue.
+func (l *loop) serveTicks() {
+	for chans.AwaitUnless(l.closing, l.tickDue) {
+		// The scheduler prefers a goroutine that has just been woken to those that were ready before.
+		runtime.Gosched()
+		l.input(input{kind: inputTick})
 	}
 }
 

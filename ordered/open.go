@@ -149,6 +149,7 @@ func (g *Group) start(incarnation uint64, contents *dirContents) (err error) {
 	g.workers.Go(func() { g.peers.run(g.stop) })
 	g.workers.Go(g.visitFormerVoters)
 	g.workers.Go(g.loop.background)
+	g.workers.Go(g.loop.serveTicks)
 	g.workers.Go(func() {
 		g.spool.run(func(op *diskOp) {
 			g.loop.post(func(now endpoint.Instant) { g.service.diskDone(now, op) })

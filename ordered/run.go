@@ -24,6 +24,7 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 		e.Pending(now, id)
 	}
 
+	g.postponement.beginBatch()
 	for i := range batch {
 		in := &batch[i]
 		switch in.kind {
@@ -46,6 +47,17 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 		}
 	}
 
+	if !g.postponement.allows(len(batch), len(g.tickets)) {
+		g.output(now)
+		g.postponement.release()
+	} else if g.postponement.isFirst() {
+		g.loop.tickSoon()
+	}
+	return unordered
+}
+
+// output performs the work that the inputs since the last call have caused.
+func (g *Group) output(now endpoint.Instant) {
 	// Output can cause more work at once, as when a delivered receipt allows a commit.
 	for takes := 1; ; takes++ {
 		out := g.service.take(now)
@@ -64,7 +76,6 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 		}
 		now = g.now()
 	}
-	return unordered
 }
 
 // frame processes a received frame. FIFO and unordered frames become events immediately.

@@ -44,6 +44,7 @@ func (g *Group) send(class fabric.Class, body []byte, run func(try attempt) erro
 		seq, err := g.service.send(now, class, body)
 		if err == nil {
 			g.track(t, g.service.self, seq)
+			g.postponement.countSent(len(body))
 		}
 		return err
 	})
