@@ -65,6 +65,10 @@ const (
 	eventView
 )
 
+// typicalEventFields is enough bytes for what appendEvent appends besides the body of a message, unless its
+// numbers are very large.
+const typicalEventFields = 48
+
 // appendEvent appends an ordered message or a view. Of a view, it keeps only what is the same on all
 // members.
 func appendEvent(dst []byte, e *event) []byte {

@@ -17,15 +17,20 @@ import (
 // The contents of Config.Dir.
 const (
 	// logFile names the directory's owner, and is the lock of the directory. In a durable group it also
-	// holds the log.
+	// holds the log, except for the latest writes, which are in journalFile.
 	logFile         = "log"
+	journalFile     = "journal"
 	viewFile        = "view"
 	incarnationFile = "incarnation"
 	spoolDir        = "spool"
 )
 
-// logFormat is the first value of the log's header, and covers all files of the directory.
-const logFormat = 2
+// The format is the first value of the header in logFile, and covers all files of the directory.
+const (
+	logFormat = 2
+	// journalFormat is logFormat with a journal; see logFiles.
+	journalFormat = 3
+)
 
 // An owner identifies the member to which a directory belongs.
 type owner struct {
@@ -42,7 +47,7 @@ func (o owner) String() string {
 type memberDir struct {
 	path  string
 	owner owner
-	store *logstore.Store
+	log   logFiles
 }
 
 // dirContents is what a process finds in its directory.
@@ -71,7 +76,7 @@ func openDir(cfg *Config) (*memberDir, *dirContents, error) {
 	case err != nil:
 		return nil, nil, fmt.Errorf("ordered: open %s: %w", d.file(logFile), err)
 	}
-	d.store = store
+	d.log = logFiles{store: store, journalPath: d.file(journalFile)}
 
 	contents, err := d.read(&stored)
 	if err != nil {
@@ -82,10 +87,14 @@ func openDir(cfg *Config) (*memberDir, *dirContents, error) {
 
 func (d *memberDir) file(name string) string { return filepath.Join(d.path, name) }
 
-func (d *memberDir) close() error { return d.store.Close() }
+func (d *memberDir) close() error { return d.log.close() }
 
 // read returns the contents of the directory, and initializes it if it is new.
 func (d *memberDir) read(stored *logstore.Contents) (*dirContents, error) {
+	if err := d.log.replay(stored); err != nil {
+		return nil, err
+	}
+
 	c := &dirContents{}
 	var err error
 	c.votes, err = os.ReadFile(d.file(viewFile))
@@ -130,8 +139,11 @@ func logKey(p position) (key logstore.Key) {
 	return key
 }
 
-// writeLog performs a write and syncs it. Calls must not overlap.
-func (d *memberDir) writeLog(w *logWrite) error { return d.store.Write(d.encodeWrite(w)) }
+// writeLog performs and syncs a write that prepares the directory for a member that is not running yet.
+func (d *memberDir) writeLog(w *logWrite) error { return d.log.writeToStore(d.encodeWrite(w)) }
+
+// appendLog performs and syncs a write of a running member. Calls must not overlap.
+func (d *memberDir) appendLog(w *logWrite) error { return d.log.write(d.encodeWrite(w)) }
 
 func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 	h := &w.header
@@ -148,9 +160,11 @@ func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 	if len(w.lineage) > 0 {
 		update.Summary = appendLineage(nil, w.lineage)
 	}
-	for _, e := range w.entries {
-		record := logstore.Record{Key: logKey(e.version.at), Value: appendEvent(nil, &e.event)}
-		update.Records = append(update.Records, record)
+
+	update.Records = make([]logstore.Record, len(w.entries))
+	for i, e := range w.entries {
+		value := make([]byte, 0, typicalEventFields+len(e.event.Body))
+		update.Records[i] = logstore.Record{Key: logKey(e.version.at), Value: appendEvent(value, &e.event)}
 	}
 	return update
 }
@@ -159,13 +173,13 @@ func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 func (d *memberDir) parseLog(stored *logstore.Contents, log *storedLog) error {
 	dec := newDecoder(stored.Header)
 	version := dec.Uvarint()
-	if err := format.Check(version, logFormat); err != nil {
+	if err := format.Check(version, journalFormat); err != nil {
 		return fmt.Errorf("%w: %s: %w", ErrDir, d.file(logFile), err)
 	}
 	if version != logFormat {
-		return fmt.Errorf("%w: %s has the format %d, but this program reads only format %d; "+
+		return fmt.Errorf("%w: %s has the format %d, but this program reads only the formats %d and %d; "+
 			"use the program that wrote it",
-			ErrDir, d.path, version, logFormat)
+			ErrDir, d.path, version, logFormat, journalFormat)
 	}
 
 	found := owner{member: dec.member(), cluster: dec.Uvarint(), durable: dec.bool()}

@@ -139,24 +139,36 @@ func TestGroupContinuesFromDirectoriesOfFormat2(t *testing.T) {
 		wantCount = 106
 		wantSum   = 0x4bc8897a
 	)
+	atSite(t, func(t *testing.T, s *site) { s.continueFrom("testdata/format2.zip", wantCount, wantSum) })
+}
 
-	atSite(t, func(t *testing.T, s *site) {
-		dirs, err := zip.OpenReader("testdata/format2.zip")
-		mustSucceed(t, err)
-		defer dirs.Close()
-		mustSucceed(t, os.CopyFS(s.root, dirs))
+// The archive holds the directories of the members 2 and 3 of a group of three that has crashed, from a
+// little-endian machine. Only their journals have the last messages. Never change it.
+func TestGroupContinuesFromDirectoriesOfFormat3(t *testing.T) {
+	const (
+		wantCount = 105
+		wantSum   = 0xd2aaca64
+	)
+	atSite(t, func(t *testing.T, s *site) { s.continueFrom("testdata/format3.zip", wantCount, wantSum) })
+}
 
-		s.start(2)
-		s.start(3)
-		waitForCount(t, wantCount, s.members[2], s.members[3])
-		if sum := s.members[2].sum.Load(); sum != wantSum {
-			t.Errorf("the messages have the checksum %#x, want %#x", sum, uint64(wantSum))
-		}
+// continueFrom starts the members 2 and 3 on the directories in an archive, and checks the messages that they have.
+func (s *site) continueFrom(archive string, wantCount int, wantSum uint64) {
+	dirs, err := zip.OpenReader(archive)
+	mustSucceed(s.t, err)
+	defer dirs.Close()
+	mustSucceed(s.t, os.CopyFS(s.root, dirs))
 
-		s.written = wantCount
-		s.start(1, 2)
-		s.checkWorking(1, 2, 3)
-	})
+	s.start(2)
+	s.start(3)
+	waitForCount(s.t, wantCount, s.members[2], s.members[3])
+	if sum := uint64(s.members[2].sum.Load()); sum != wantSum {
+		s.t.Errorf("the messages have the checksum %#x, want %#x", sum, wantSum)
+	}
+
+	s.written = wantCount
+	s.start(1, 2)
+	s.checkWorking(1, 2, 3)
 }
 
 // The sample is the view file of member 1, which has removed member 3 while that was down.
@@ -211,7 +223,7 @@ func TestDirectoryOfLaterFormatIsReportedAndKept(t *testing.T) {
 		s.stop(1)
 		store, _, err := logstore.Open(filepath.Join(s.dir(1), logFile))
 		mustSucceed(t, err)
-		mustSucceed(t, store.Write(logstore.Update{Header: appendUints(nil, logFormat+1)}))
+		mustSucceed(t, store.Write(logstore.Update{Header: appendUints(nil, journalFormat+1)}))
 		mustSucceed(t, store.Close())
 		before := readFiles(t, s.dir(1))
 

@@ -47,7 +47,8 @@ func TestGroupStopsWithoutDeliveringAMessageThatItFailedToStore(t *testing.T) {
 		s.found(1)
 		c := s.members[1]
 		time.Sleep(time.Second) // The log becomes idle.
-		mustSucceed(t, c.dir.store.Close())
+		synctest.Wait()
+		mustSucceed(t, c.dir.log.journal.file.Close())
 
 		ticket, err := c.TrySend(fabric.ClassAgreed, []byte("x"))
 		mustSucceed(t, err)

@@ -54,7 +54,7 @@ func (g *Group) writeLog() {
 	for {
 		select {
 		case w := <-g.logWrites:
-			err := g.dir.writeLog(w)
+			err := g.dir.appendLog(w)
 			g.loop.post(func(endpoint.Instant) { g.service.replica.logWritten(err) })
 		case <-g.stop:
 			return

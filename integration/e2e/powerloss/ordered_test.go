@@ -194,9 +194,9 @@ func TestDurableGroupLosesMessagesWithoutSyncs(t *testing.T) {
 	kind := example.DurableTable()
 	kind.Program.Name = "table-without-syncs"
 	kind.Program.Overlay = plant.Overlay(t, plant.Edit{
-		File: "../../../internal/base/logstore/store.go",
-		Old:  "Timeout: time.Nanosecond",
-		New:  "Timeout: time.Nanosecond, NoSync: true, NoGrowSync: true",
+		File: "../../../ordered/journal.go",
+		Old:  "return syncData(j.file)",
+		New:  "return nil",
 	})
 
 	s := newTableSite(t, kind)
