@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/integration/bench/hostproc"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/netns"
 )
@@ -58,7 +59,7 @@ func (c *Config) large(ctx context.Context) (r measure.Result, err error) {
 func copyOverTCP(ctx context.Context, network *netns.Network, i, size int) error {
 	ctx, cancel := context.WithTimeout(ctx, lifetime)
 	defer cancel()
-	l, err := listenIn(network, i)
+	l, err := hostproc.ListenIn(&network.Hosts, i)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -170,8 +169,7 @@ func (c *Config) withGroup(
 	for i := range n {
 		command, listen := c.Command, hostproc.Loopback
 		if network != nil {
-			command = slices.Concat([]string{"nsenter", "--net=" + network.Path(i), "--"}, command)
-			listen = func() (*net.TCPListener, error) { return listenIn(network, i) }
+			command, listen = hostproc.InNamespace(&network.Hosts, i, command)
 		}
 		p, err := hostproc.Start(ctx, command, listen)
 		if err != nil {
@@ -194,12 +192,6 @@ func (c *Config) withGroup(
 		return nil, err
 	}
 	return f(all)
-}
-
-func listenIn(network *netns.Network, i int) (*net.TCPListener, error) {
-	return netns.Inside(network.Path(i), func() (*net.TCPListener, error) {
-		return net.ListenTCP("tcp", &net.TCPAddr{IP: net.ParseIP(netns.Host(i))})
-	})
 }
 
 // do executes the steps in order, each on all members, and returns the answers to the last.
