@@ -3,11 +3,7 @@
 package bench
 
 import (
-	"fmt"
 	"testing"
-	"time"
-
-	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // The benchmarks in this file are meant for profiling with -cpuprofile and -memprofile. Comparing
@@ -77,37 +73,4 @@ func benchmarkRoundTrip(b *testing.B, sys *system) {
 	for _, stat := range []string{"p50", "p99", "p999", "max"} {
 		b.ReportMetric(p.samples.Stat(stat), "µs-"+stat)
 	}
-}
-
-// Each iteration runs a raft group for one second, with 1 or 32 concurrent proposals.
-func BenchmarkRaft(b *testing.B) {
-	for _, members := range []int{3, 5} {
-		for _, inFlight := range []int{1, 32} {
-			for _, p := range ports {
-				b.Run(fmt.Sprintf("%d/%d/%s", members, inFlight, p.name), func(b *testing.B) {
-					benchmarkRaft(b, p.make(0), members, inFlight)
-				})
-			}
-		}
-	}
-}
-
-func benchmarkRaft(b *testing.B, sys *system, members, inFlight int) {
-	g, err := openRaft(b.Context(), sys, members, inFlight, defaultSize, nil)
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(g.close)
-	var all []measure.Numbers
-	for b.Loop() {
-		f, err := g.run(b.Context(), inFlight, time.Second)
-		if err != nil {
-			b.Fatal(err)
-		}
-		all = append(all, f)
-	}
-	for name, x := range measure.Medians(all) {
-		b.ReportMetric(x, name)
-	}
-	b.ReportMetric(0, "ns/op")
 }

@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // A countingTransport counts the messages that raft sends and their size as protobuf. The counts do
@@ -15,8 +17,6 @@ type countingTransport struct {
 	rafthttp.Transporter
 	messages, bytes atomic.Uint64
 }
-
-func (c *countingTransport) unwrap() rafthttp.Transporter { return c.Transporter }
 
 func (c *countingTransport) Send(msgs []*raftpb.Message) {
 	n, size := uint64(0), uint64(0)
@@ -30,7 +30,11 @@ func (c *countingTransport) Send(msgs []*raftpb.Message) {
 	c.Transporter.Send(msgs)
 }
 
-// traffic holds the numbers of messages and bytes that all members have sent so far.
+func (c *countingTransport) traffic() traffic {
+	return traffic{messages: c.messages.Load(), bytes: c.bytes.Load()}
+}
+
+// traffic holds the numbers of messages and bytes that a member has sent so far.
 type traffic struct {
 	messages, bytes uint64
 	// wire is the number of bytes that the raftdv transport reports as sent over the network,
@@ -38,6 +42,12 @@ type traffic struct {
 	wire uint64
 }
 
-func (t traffic) since(before traffic) traffic {
-	return traffic{t.messages - before.messages, t.bytes - before.bytes, t.wire - before.wire}
+// wireBytes returns traffic.wire for a member with the given state.
+func wireBytes(s status.Member) (n uint64) {
+	for _, p := range s.Peers {
+		for _, l := range p.Links {
+			n += l.BytesSent
+		}
+	}
+	return n
 }

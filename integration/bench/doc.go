@@ -1,11 +1,10 @@
-// Package bench compares the raftdv transport with rafthttp, both in isolation and under raft
-// groups. Both systems run in this process and are measured alternately, as described in package
-// measure.
+// Package bench compares the raftdv transport with rafthttp, and raft groups with those of other
+// libraries. The systems are measured alternately, as described in package measure.
 //
 // # Transport
 //
-// [RunTransport] starts n complete transports that communicate over loopback, with peer listeners
-// configured as in etcd. It makes two measurements for each group size.
+// [RunTransport] starts n complete transports in this process, which communicate over loopback, with peer
+// listeners configured as in etcd. It makes two measurements for each group size.
 //
 // The throughput measurement (flood.go) has one leader send to n-1 followers as raft does. Each
 // call of Send has one MsgApp per follower, and all of them carry the same new entry. A delivery is
@@ -26,9 +25,15 @@
 //
 // # Raft
 //
-// [RunRaft] runs groups of raft nodes with etcd's settings on the same systems (raftmember.go),
-// with closed-loop clients that propose at the leader (raftclient.go). The messages that raft sends
-// are counted in the same way for every system (count.go). Each member validates the entries that
-// it applies, and the members are compared afterwards (history.go). A measurement during which the
-// leader changed is discarded and repeated on a new group.
+// [RunRaft] starts a group of each system (raftgroup.go), with one process for each member, and gives the
+// groups turns (raftturn.go). Each process calls [ServeRaft] (rafthost.go), which starts the member of one of the
+// systems (raftsystems.go). The clients are goroutines in one of these processes (raftclient.go). Disks and
+// round-trip times are emulated outside the processes, and so in the same way for every system.
+//
+// Each member validates the proposals that it applies (history.go). After a turn, all members must have applied
+// exactly those that were acknowledged, in the same order. A measurement during which the leader changed is
+// discarded and repeated on a new group.
+//
+// CPU time is that of the members' processes, which includes the clients but not the emulation. A group that waits
+// for its turn keeps sending heartbeats.
 package bench

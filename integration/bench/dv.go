@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // dvSystem returns the raftdv transport, configured with cfg and restricted to one fabric (such as
@@ -21,16 +22,7 @@ func dvSystem(port string, cfg transport.Config) *system {
 		needsDir: port == mesh.FabricShm,
 		open: func(p memberParams) (rafthttp.Transporter, error) {
 			cfg := cfg
-			cfg.Network.Fabrics = []string{port}
-			if port == mesh.FabricShm {
-				cfg.Network.ShmDir = p.dir
-			}
-			if port == mesh.FabricVerbs { // Each member uses its own RDMA device if there are enough.
-				devices, _ := filepath.Glob("/sys/class/infiniband/*")
-				if len(devices) > 0 {
-					cfg.Network.RDMA.Name = filepath.Base(devices[int(p.id)%len(devices)])
-				}
-			}
+			useFabric(&cfg.Network, port, uint64(p.id), p.dir)
 			return compat.New(&rafthttp.Transport{
 				DialTimeout: dialTimeout, TLSInfo: p.tls, ID: p.id, URLs: p.urls, ClusterID: clusterID, Raft: p.raft,
 				ErrorC: make(chan error, 1),
@@ -41,18 +33,37 @@ func dvSystem(port string, cfg transport.Config) *system {
 	}
 }
 
+// useFabric restricts the network of a member to one fabric. All members must have the same sharedDir.
+func useFabric(cfg *mesh.Config, name string, id uint64, sharedDir string) {
+	cfg.Fabrics = []string{name}
+	switch name {
+	case mesh.FabricShm:
+		cfg.ShmDir = sharedDir
+	case mesh.FabricVerbs: // Each member uses its own RDMA device if there are enough.
+		devices, _ := filepath.Glob("/sys/class/infiniband/*")
+		if len(devices) > 0 {
+			cfg.RDMA.Name = filepath.Base(devices[int(id)%len(devices)])
+		}
+	}
+}
+
 // dvReady returns nil once member m reaches all peers over the transport named by the parameter
 // port (such as udp), and the fallback transport, rafthttp, has posted no message.
 func dvReady(m *member, port string) error {
 	s := m.unwrapped().(*compat.Transport).State()
-	errs := []error{m.streams.checkNoPosts()}
+	return errors.Join(m.streams.checkNoPosts(), checkRoutes(s, port, m.peers))
+}
+
+// checkRoutes returns nil if a member reaches the given number of peers over the fabric named port.
+func checkRoutes(s status.Member, port string, peers int) error {
+	var errs []error
 	for _, f := range s.Fabrics {
 		if f.Name == port && f.Error != "" {
 			errs = append(errs, errors.New(f.Error))
 		}
 	}
-	if len(s.Peers) != m.peers {
-		errs = append(errs, fmt.Errorf("the transport has registered only %d of its %d peers", len(s.Peers), m.peers))
+	if len(s.Peers) != peers {
+		errs = append(errs, fmt.Errorf("the transport has registered only %d of its %d peers", len(s.Peers), peers))
 	}
 	for _, p := range s.Peers {
 		if p.Route != port {

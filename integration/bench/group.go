@@ -61,7 +61,7 @@ type memberParams struct {
 	dir string
 }
 
-// A group is a cluster whose members all run in this process.
+// A group holds the members of a cluster that run in this process.
 type group struct {
 	sys     *system
 	members []*member
@@ -83,7 +83,7 @@ type member struct {
 	peers   int
 }
 
-// unwrapped returns the member's transport without any counting or fault-injecting wrappers.
+// unwrapped returns the member's transport without any fault-injecting wrappers.
 func (m *member) unwrapped() rafthttp.Transporter {
 	tr := m.tr
 	for {
@@ -133,19 +133,24 @@ func (g *group) openMember(id types.ID, n int, tls *transport.TLSInfo) (*member,
 	if m.server, m.urls, err = listen(tls); err != nil {
 		return nil, err
 	}
-	params := memberParams{id: id, urls: m.urls, raft: m.node, dir: g.dir}
+	return m, g.startMember(m, tls)
+}
+
+// startMember starts the transport of a member that has its listener.
+func (g *group) startMember(m *member, tls *transport.TLSInfo) (err error) {
+	params := memberParams{id: m.id, urls: m.urls, raft: m.node, dir: g.dir}
 	if tls != nil {
 		params.tls = *tls
 	}
 	if m.tr, err = g.sys.open(params); err != nil {
-		return m, err
+		return err
 	}
 	if err = m.tr.Start(); err != nil {
 		m.tr = nil
-		return m, err
+		return err
 	}
 	m.server.serve(m.streams.wrap(m.tr.Handler()))
-	return m, nil
+	return nil
 }
 
 func (g *group) waitReady(ctx context.Context) error {

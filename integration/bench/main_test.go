@@ -3,9 +3,25 @@
 package bench
 
 import (
+	"fmt"
+	"os"
+	"slices"
 	"testing"
 
 	"go.uber.org/goleak"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+const memberArg = "run-as-member"
+
+func TestMain(m *testing.M) {
+	if !slices.Contains(os.Args, memberArg) {
+		goleak.VerifyTestMain(m)
+		return
+	}
+
+	raftSystems = append(raftSystems, plantedSystems()...)
+	if err := ServeRaft(os.Stdin, os.Stdout); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}

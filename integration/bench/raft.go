@@ -6,54 +6,22 @@ import (
 	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 const (
 	// maxRepeats bounds how many measurements may be repeated because the leader changed, for one
 	// combination of settings.
 	maxRepeats = 10
-	// maxInFlight bounds the number of concurrent proposals.
-	maxInFlight = 1 << 14
 	// raftOpenTime is the estimated time to start and stop the raft groups for one combination of
 	// settings.
 	raftOpenTime = time.Second
 )
 
-// RaftConfig configures RunRaft.
-type RaftConfig struct {
-	Config
-	// InFlight lists the numbers of concurrent proposals to measure. Each proposal belongs to a
-	// client that makes its next proposal once the leader has applied the previous one.
-	InFlight []int
-}
-
-// DefaultRaft returns the default configuration of RunRaft.
-func DefaultRaft() RaftConfig {
-	return RaftConfig{Config: defaults(HTTP, 600*time.Millisecond), InFlight: []int{1, 32}}
-}
-
-// Validate returns an error that lists every invalid setting.
-func (c RaftConfig) Validate() error {
-	errs := c.validate(minProposal, maxSizePerMsg)
-	for _, n := range c.InFlight {
-		if n < 1 || n > maxInFlight {
-			errs = append(errs, fmt.Errorf("cannot run with %d proposals in flight: use 1 to %d", n, maxInFlight))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// Estimate returns the approximate running time of RunRaft.
-func (c RaftConfig) Estimate() time.Duration {
-	return time.Duration(len(c.cells(c.InFlight...))) * (time.Duration(2*c.Pairs)*c.Duration + raftOpenTime)
-}
-
 // RaftMetrics lists the metrics that RunRaft reports. Messages and bytes count what raft passed to
-// the transports on all members, with bytes measured as protobuf. Wire bytes are the bytes that the
-// raftdv transport reports as sent, and are not available for rafthttp.
+// the transports on all members, with bytes measured as protobuf, and are available for RaftPort and
+// rafthttp. Wire bytes are the bytes that the raftdv transport reports as sent.
 var RaftMetrics = []measure.Metric{
 	{Name: "commits_per_s", Title: "Commits per second of a raft group"},
 	{Name: "p50_us", Title: "Median time from propose to applied", Less: true},
@@ -64,68 +32,120 @@ var RaftMetrics = []measure.Metric{
 	{Name: "wire_bytes_per_commit"},
 }
 
-// RunRaft measures raft groups. It calls report as soon as a combination of transport
-// configuration, group size, URL scheme and number of concurrent proposals has been measured.
+// Estimate returns the approximate running time of RunRaft.
+func (c RaftConfig) Estimate() (total time.Duration) {
+	for _, cell := range c.raftCells() {
+		turns := c.Pairs * (len(cell.usable(c.Systems)) + len(cell.usable(c.Peers)))
+		total += time.Duration(turns)*c.Duration + raftOpenTime
+	}
+	return total
+}
+
+// RunRaft measures raft groups. As soon as a combination of settings has been measured, it calls report
+// once for each pair of a system and a peer.
 func RunRaft(ctx context.Context, cfg RaftConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	return cfg.each(ctx, cfg.cells(cfg.InFlight...), cfg.Estimate(), report,
-		func(c cell, certs *transport.TLSInfo) (measure.Result, error) {
-			return runRaftCell(ctx, cfg, c, certs)
-		})
-}
-
-// A raftSystem is one of the two compared transports, with a raft group that runs on it. The group
-// is restarted after a failed measurement.
-type raftSystem struct {
-	measure.System
-	make func() *system
-	g    *raftGroup
-}
-
-func (s *raftSystem) String() string { return s.Name }
-
-func (s *raftSystem) close() {
-	if s.g != nil {
-		s.g.close()
-		s.g = nil
+	if len(cfg.Command) == 0 {
+		return errors.New("RaftConfig.Command is empty: name a program that calls ServeRaft")
 	}
-}
 
-func runRaftCell(ctx context.Context, cfg RaftConfig, c cell, certs *transport.TLSInfo) (r measure.Result, err error) {
-	ours := &raftSystem{System: measure.System{Name: "port"}, make: func() *system { return c.port.make(0) }}
-	base := &raftSystem{System: measure.System{Name: PortRafthttp}, make: func() *system { return stockSystem(PortRafthttp) }}
-	defer ours.close()
-	defer base.close()
-	repeats := 0
-	err = measure.InTurn(cfg.Pairs, []*raftSystem{base, ours}, func(_ int, s *raftSystem) error {
-		for {
-			n, err := s.attempt(ctx, cfg, c, certs)
-			if err == nil {
-				s.Pairs = append(s.Pairs, n)
-				return nil
-			}
-			s.close()
-			if !errors.Is(err, errDisturbed) {
-				return err
-			}
-			if repeats++; repeats > maxRepeats {
-				return fmt.Errorf("gave up after %d repeated measurements, possibly because the machine is overloaded: %w", maxRepeats, err)
-			}
-			cfg.Progress("%v: repeating the measurement: %v", c, err)
-		}
+	run := measure.Run{Progress: cfg.Progress, Estimate: cfg.Estimate(), Report: report}
+	return measure.Each(ctx, run, cfg.raftCells(), func(cell raftCell) ([]measure.Result, error) {
+		c := raftComparison{cfg: &cfg, cell: cell}
+		return c.run(ctx)
 	})
-	r.Bench, r.Setting = "raft", map[string]any{"in_flight": c.inFlight, "repeats": repeats}
-	r.Compare(RaftMetrics, &ours.System, &base.System)
-	return r, err
 }
 
-func (s *raftSystem) attempt(ctx context.Context, cfg RaftConfig, c cell, certs *transport.TLSInfo) (n measure.Numbers, err error) {
-	if s.g == nil {
-		if s.g, err = openRaft(ctx, s.make(), c.members, c.inFlight, cfg.Size, certs); err != nil {
-			return nil, err
+// A raftComparison measures all systems and peers with one combination of settings.
+type raftComparison struct {
+	cfg     *RaftConfig
+	cell    raftCell
+	repeats int
+}
+
+// A contender is one of the compared systems, with its running group.
+type contender struct {
+	measure.System
+	group *raftGroup // nil after a measurement that must be repeated
+}
+
+func (c *raftComparison) run(ctx context.Context) (results []measure.Result, err error) {
+	var all []*contender
+	peerNames := c.cell.usable(c.cfg.Peers)
+	for _, name := range append(peerNames, c.cell.usable(c.cfg.Systems)...) {
+		all = append(all, &contender{System: measure.System{Name: name}})
+	}
+	defer func() { err = errors.Join(err, task.Each(all, (*contender).close)) }()
+
+	// The groups start together, because some must wait for an election timeout.
+	if err := task.Each(all, func(s *contender) error { return c.open(ctx, s) }); err != nil {
+		return nil, err
+	}
+	err = measure.InTurn(c.cfg.Pairs, all, func(_ int, s *contender) error { return c.takeTurn(ctx, s) })
+	if err != nil {
+		return nil, err
+	}
+
+	for _, ours := range all[len(peerNames):] {
+		for _, peer := range all[:len(peerNames)] {
+			results = append(results, c.result(ours, peer))
 		}
 	}
-	return s.g.run(ctx, c.inFlight, cfg.Duration)
+	return results, nil
+}
+
+func (c *raftComparison) open(ctx context.Context, s *contender) (err error) {
+	s.group, err = openRaftGroup(ctx, c.cfg, c.cell, s.Name)
+	if err != nil {
+		return fmt.Errorf("start %s: %w", s.Name, err)
+	}
+	return nil
+}
+
+func (s *contender) close() error {
+	if s.group == nil {
+		return nil
+	}
+	err := s.group.close()
+	s.group = nil
+	return err
+}
+
+// takeTurn adds one measurement to s. It repeats a disturbed one with a new group.
+func (c *raftComparison) takeTurn(ctx context.Context, s *contender) error {
+	for {
+		n, err := s.group.measure(ctx, c.cfg.Duration)
+		if err == nil {
+			s.Pairs = append(s.Pairs, n)
+			return nil
+		}
+		if !errors.Is(err, errDisturbed) {
+			return err
+		}
+
+		if c.repeats == maxRepeats {
+			return fmt.Errorf("gave up after %d repeated measurements, possibly because the machine is overloaded: %w", maxRepeats, err)
+		}
+		c.repeats++
+		c.cfg.Progress("%v: repeating the measurement of %s: %v", c.cell, s.Name, err)
+
+		if err := s.close(); err != nil {
+			return err
+		}
+		if err := c.open(ctx, s); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *raftComparison) result(ours, peer *contender) measure.Result {
+	r := measure.Result{Bench: "raft", Name: c.cell.String(), Setting: c.cell.setting()}
+	if ours.Name != RaftPort || peer.Name != PortRafthttp {
+		r.Name += fmt.Sprintf(", %s against %s", ours.Name, peer.Name)
+	}
+	r.Setting["repeats"] = c.repeats
+	r.Compare(RaftMetrics, &ours.System, &peer.System)
+	return r
 }

@@ -1,73 +1,133 @@
 package bench
 
 import (
-	"context"
+	"crypto/rand"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // maxLatencies bounds the number of latencies that one client stores per measurement.
 const maxLatencies = 1 << 18
 
-// A client proposes entries in a closed loop, waiting until the leader has applied each one.
+// A client has at most one proposal in flight, which is acknowledged when the local member has applied it.
 type client struct {
-	id, size int
-	seq      uint64 // sequence number of the current or most recent proposal
-	done     chan applied
-	// latencies holds the latency in microseconds of each proposal that started after the warm-up,
-	// which ends at the time in the field from.
-	latencies []float64
-	from      time.Time
+	id        int
+	seq       uint64         // of the latest acknowledged proposal
+	appliedAt chan time.Time // capacity 1
+	latencies measure.Values // in microseconds
 }
 
-// applied notifies a client that the leader has applied its proposal.
-type applied struct {
-	seq uint64
-	at  time.Time
+// A raftLoad is the clients of a group, which all run in the process of one member. A client's goroutine owns that
+// client until idle is set.
+type raftLoad struct {
+	member  *raftMember
+	leader  leadership // at the start of the load
+	fail    func(error)
+	filler  []byte
+	clients []*client
+	turns   uint64
+
+	recording atomic.Bool // whether the latencies of new proposals are kept
+	recorded  atomic.Bool // whether one has been kept
+	stopping  atomic.Bool
+	idle      atomic.Bool
 }
 
-func newClient(id, size int) *client {
-	return &client{id: id, size: size, done: make(chan applied, 1)}
-}
-
-// acknowledge notifies the client that made a proposal. The leader's loop calls it. The client's
-// channel can be full only if a proposal was applied twice.
-func (g *raftGroup) acknowledge(data []byte) {
-	id, seq := parseProposal(data)
-	if id >= uint64(len(g.clients)) {
-		return // history.apply has already reported the invalid client.
+func newRaftLoad(member *raftMember, env *raftEnv) *raftLoad {
+	l := &raftLoad{member: member, fail: env.fail, filler: make([]byte, env.Size)}
+	rand.Read(l.filler)
+	for id := range env.Clients {
+		l.clients = append(l.clients, &client{id: id, appliedAt: make(chan time.Time, 1)})
 	}
-	select {
-	case g.clients[id].done <- applied{seq, time.Now()}:
-	default:
-		g.fail(fmt.Errorf("proposal %d of client %d was applied while the client was not waiting for it", seq, id))
-	}
+	return l
 }
 
-// run makes proposals until enough returns true.
-func (c *client) run(ctx context.Context, g *raftGroup, enough func() bool) error {
-	for !enough() {
-		c.seq++
-		data := proposal(c.id, c.seq, c.size)
-		begin := time.Now()
-		if err := g.leading().node.Propose(ctx, data); err != nil {
-			return fmt.Errorf("propose: %w", err)
+// start makes the clients propose until stopping is set. If rate is 0, each proposes again as soon as it can.
+func (l *raftLoad) start(rate int) {
+	l.turns++
+	l.leader = l.member.leadership()
+	for _, flag := range []*atomic.Bool{&l.recording, &l.recorded, &l.stopping, &l.idle} {
+		flag.Store(false)
+	}
+
+	var running sync.WaitGroup
+	next := func() (time.Time, bool) { return time.Now(), !l.stopping.Load() }
+	if rate > 0 {
+		arrivals := make(chan time.Time)
+		next = func() (due time.Time, ok bool) {
+			due, ok = <-arrivals
+			return due, ok
 		}
-		select {
-		case a := <-c.done:
-			if a.seq != c.seq {
-				return fmt.Errorf("client %d got an acknowledgement of proposal %d while waiting for proposal %d", c.id, a.seq, c.seq)
+		running.Go(func() {
+			defer close(arrivals)
+			// Each system gets the same arrivals in its nth turn.
+			if err := generateArrivals(rate, l.turns, arrivals, l.stopping.Load); err != nil {
+				l.fail(err)
 			}
-			c.recordLatency(begin, a.at)
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+		})
 	}
-	return nil
+
+	for _, c := range l.clients {
+		running.Go(func() { l.run(c, next) })
+	}
+	go func() {
+		running.Wait()
+		l.idle.Store(true)
+	}()
 }
 
-func (c *client) recordLatency(begin, end time.Time) {
-	if !begin.Before(c.from) && len(c.latencies) < maxLatencies {
-		c.latencies = append(c.latencies, float64(end.Sub(begin).Nanoseconds())/1e3)
+// run makes a proposal for each time that next returns. Its latency counts from that time.
+func (l *raftLoad) run(c *client, next func() (due time.Time, ok bool)) {
+	c.latencies = c.latencies[:0]
+	for due, ok := next(); ok; due, ok = next() {
+		recording := l.recording.Load()
+		if err := l.member.propose(newProposal(c.id, c.seq+1, l.filler)); err != nil {
+			// A change of the leader is no fault. The benchmark notices it, and starts a new group.
+			if l.member.leadership() == l.leader {
+				l.fail(fmt.Errorf("propose: %w", err))
+			}
+			return
+		}
+
+		latency := (<-c.appliedAt).Sub(due)
+		c.seq++
+		if !recording || len(c.latencies) == maxLatencies {
+			continue
+		}
+		if len(c.latencies) == 0 {
+			l.recorded.Store(true)
+		}
+		c.latencies = append(c.latencies, microseconds(latency))
 	}
 }
+
+// acknowledge tells a client that the local member has applied its proposal.
+func (l *raftLoad) acknowledge(client int) {
+	select {
+	case l.clients[client].appliedAt <- time.Now():
+	default:
+		l.fail(fmt.Errorf("applied a proposal that client %d has not made", client))
+	}
+}
+
+// acknowledged returns the proposals that the clients have seen applied. The load must be idle.
+func (l *raftLoad) acknowledged() (t tally) {
+	for _, c := range l.clients {
+		t = append(t, c.seq)
+	}
+	return t
+}
+
+// latencies returns the recorded latencies. The load must be idle.
+func (l *raftLoad) latencies() (all measure.Values) {
+	for _, c := range l.clients {
+		all = append(all, c.latencies...)
+	}
+	return all
+}
+
+func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }

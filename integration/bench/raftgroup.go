@@ -1,199 +1,207 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"sync/atomic"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/internal/etcd/compat"
+	"github.com/raftdv/dv/integration/bench/hostproc"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/guard"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/slowdisk"
+	"github.com/raftdv/dv/integration/rig/task"
 )
 
 // electTimeout bounds the election of the first leader.
 const electTimeout = 15 * time.Second
 
-// errDisturbed is wrapped by errors that invalidate one measurement without indicating a faulty
-// transport.
-var (
-	errDisturbed     = errors.New("the measurement is invalid")
-	errLeaderChanged = fmt.Errorf("%w: the leader changed or was temporarily unknown", errDisturbed)
-)
-
-// A raftGroup is a raft group whose members all run in this process and use the same transport
-// implementation.
+// A raftGroup is the processes of the members of one system, with their disks and their network.
 type raftGroup struct {
-	*group
-	rafts   []*raftMember
-	clients []*client
-	// paused stops raft's ticks, so that an idle group sends no heartbeats and holds no elections
-	// while the other system is measured.
-	paused atomic.Bool
-	// lead is the ID of the leader. A leader change fails the measurement if it happens while the
-	// field watched is true.
-	lead    atomic.Uint64
-	watched atomic.Bool
+	cell      raftCell
+	dir       string
+	disks     *slowdisk.Set   // nil unless they are emulated
+	network   *netns.Emulated // nil on loopback
+	processes []*hostproc.Process
 
-	failOnce sync.Once
-	failed   chan struct{} // closed after err is set
-	err      error
+	leadership leadership
+	clientsAt  int // the index of the process that has the clients
+
+	// stallTimeout is how long a measurement may make no progress before it fails.
+	stallTimeout time.Duration
+	applied      float64 // by all members together
+	progressAt   time.Time
 }
 
-// openRaft starts a raft group, and returns once all members agree on a leader.
-func openRaft(ctx context.Context, sys *system, n, clients, size int, tls *transport.TLSInfo) (_ *raftGroup, err error) {
-	var sent []*countingTransport
-	counting := *sys
-	counting.open = func(p memberParams) (rafthttp.Transporter, error) {
-		tr, err := sys.open(p)
-		if err != nil {
-			return nil, err
-		}
-		sent = append(sent, &countingTransport{Transporter: tr})
-		return sent[len(sent)-1], nil
+// openRaftGroup starts a group of the named system, and returns once all members agree on a leader.
+func openRaftGroup(ctx context.Context, cfg *RaftConfig, cell raftCell, system string) (*raftGroup, error) {
+	g := &raftGroup{cell: cell, stallTimeout: defaultStallTimeout}
+	err := g.prepare(ctx, cmp.Or(cfg.Dir, os.TempDir()))
+	if err == nil {
+		err = g.start(ctx, cfg.Command, system)
 	}
-	base, err := openGroup(ctx, &counting, n, tls)
+	if err == nil {
+		err = g.elect(ctx)
+	}
+
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, g.close())
 	}
-	g := &raftGroup{group: base, failed: make(chan struct{})}
-	defer func() {
-		if err != nil {
-			g.close()
-		}
-	}()
-	for i := range clients {
-		g.clients = append(g.clients, newClient(i, size))
-	}
-	for i, m := range base.members {
-		r, err := newRaftMember(g, m, sent[i], clients, size)
-		if err != nil {
-			return nil, fmt.Errorf("start raft on member %s: %w", m.id, err)
-		}
-		g.rafts = append(g.rafts, r)
-	}
-	for _, r := range g.rafts {
-		r.start()
-	}
-	if err := g.elect(ctx); err != nil {
-		return nil, err
-	}
-	g.paused.Store(true)
 	return g, nil
 }
 
-// elect has the first member campaign, and waits until some member is the established leader.
+// prepare creates the group's directory in parent, and whatever is emulated.
+func (g *raftGroup) prepare(ctx context.Context, parent string) (err error) {
+	var fs unix.Statfs_t
+	if g.cell.Disk == DiskReal && unix.Statfs(parent, &fs) == nil && fs.Type == unix.TMPFS_MAGIC {
+		return fmt.Errorf("a real disk is %w: %s is in memory, so pass another directory with --dir", guard.ErrUnavailable, parent)
+	}
+
+	// Shared memory needs an absolute path.
+	parent, err = filepath.Abs(parent)
+	if err != nil {
+		return err
+	}
+	g.dir, err = os.MkdirTemp(parent, "raftdv-bench-")
+	if err != nil {
+		return err
+	}
+
+	if g.cell.isEmulatedDisk() {
+		model, err := slowdisk.ParseModel(g.cell.Disk)
+		if err != nil {
+			return err
+		}
+		g.disks, err = slowdisk.New(model)
+		if err != nil {
+			return err
+		}
+	}
+
+	if g.cell.RTT > 0 {
+		g.network, err = netns.NewEmulated(ctx, g.cell.members)
+		if err != nil {
+			return err
+		}
+		g.network.Set(netns.Shape{Delay: g.cell.RTT / 2})
+	}
+	return nil
+}
+
+// start starts the members, and waits until they are connected.
+func (g *raftGroup) start(ctx context.Context, command []string, system string) error {
+	setup := raftSetup{
+		System:    system,
+		Port:      g.cell.port.name,
+		Addrs:     map[uint64]string{},
+		Durable:   g.cell.Disk != DiskNone,
+		SharedDir: g.dir,
+		Size:      g.cell.size,
+		Clients:   g.cell.inFlight,
+	}
+
+	var hosts []net.IP
+	for i := range g.cell.members {
+		p, err := g.startProcess(ctx, command, i)
+		if err != nil {
+			return fmt.Errorf("start the process of member %d: %w", i+1, err)
+		}
+		g.processes = append(g.processes, p)
+		setup.Addrs[uint64(i+1)] = p.Addr
+		hosts = append(hosts, net.ParseIP(netns.Host(i)))
+	}
+
+	if g.cell.https {
+		files, err := cluster.Certificates(g.dir, hosts...)
+		if err != nil {
+			return fmt.Errorf("create certificates: %w", err)
+		}
+		setup.CertFile = files.CertFile
+		setup.KeyFile = files.KeyFile
+		setup.CAFile = files.TrustedCAFile
+	}
+
+	_, err := hostproc.Each(g.processes, func(i int) any {
+		setup.ID = uint64(i + 1)
+		setup.Dir = g.memberDir(i)
+		return setup
+	})
+	return err
+}
+
+func (g *raftGroup) memberDir(i int) string { return filepath.Join(g.dir, fmt.Sprint(i+1)) }
+
+func (g *raftGroup) startProcess(ctx context.Context, command []string, i int) (*hostproc.Process, error) {
+	listen := hostproc.Loopback
+	if g.network != nil {
+		command, listen = hostproc.InNamespace(&g.network.Hosts, i, command)
+	}
+	if g.disks == nil {
+		return hostproc.Start(ctx, command, listen)
+	}
+
+	disk, err := g.disks.Add(g.memberDir(i))
+	if err != nil {
+		return nil, err
+	}
+	return hostproc.StartPrepared(ctx, command, listen, disk.Prepare)
+}
+
+// elect waits until the members agree on a leader, and chooses the member that has the clients.
 func (g *raftGroup) elect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, electTimeout)
 	defer cancel()
-	if err := g.rafts[0].node.Campaign(ctx); err != nil {
-		return fmt.Errorf("%s: campaign: %w", g.sys.name, err)
-	}
-	tick := time.NewTicker(readyPoll)
-	defer tick.Stop()
-	for !g.settled() {
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%s: wait for a leader: %w (%s)", g.sys.name, context.Cause(ctx), g.diagnostics())
-		case <-g.failed:
-			return g.err
-		case <-tick.C:
+
+	for step := (raftStep{Op: opCampaign, At: 1}); g.leadership.leader == 0; step.Op = opStatus {
+		if !task.Sleep(ctx, readyPoll) {
+			return fmt.Errorf("wait for a leader: %w", context.Cause(ctx))
 		}
+		status, err := g.ask(step)
+		if err != nil {
+			return err
+		}
+		g.leadership = commonLeadership(status)
+	}
+
+	g.clientsAt = int(g.leadership.leader) - 1
+	if g.cell.Clients == AtFollower {
+		g.clientsAt = (g.clientsAt + 1) % len(g.processes)
 	}
 	return nil
 }
 
-// settled reports whether all members agree on the leader and have applied the first entry of its
-// term. If so, it stores the leader's ID in g.lead.
-func (g *raftGroup) settled() bool {
-	var lead, term uint64
-	for i, r := range g.rafts {
-		s := r.node.Status()
-		if i == 0 {
-			lead, term = s.Lead, s.GetTerm()
-		}
-		if s.Lead == 0 || s.Lead != lead || s.GetTerm() != term || r.applied.Load() < 2 {
-			return false
-		}
+// commonLeadership returns the leadership on which all members agree, or else the zero value.
+func commonLeadership(status hostproc.Answers) leadership {
+	leaders := slices.Compact(status.Of(statusLeader))
+	terms := slices.Compact(status.Of(statusTerm))
+	if len(leaders) > 1 || len(terms) > 1 {
+		return leadership{}
 	}
-	g.lead.Store(lead)
-	return true
+	return leadership{leader: uint64(leaders[0]), term: uint64(terms[0])}
 }
 
-func (g *raftGroup) leading() *raftMember { return g.rafts[g.lead.Load()-1] }
-
-// observeLeader is called by each member whenever its raft state changes, with the leader that the
-// member knows.
-func (g *raftGroup) observeLeader(id uint64) {
-	if g.watched.Load() && id != g.lead.Load() {
-		g.fail(errLeaderChanged)
-	}
+// ask sends a step to all members, and returns their status.
+func (g *raftGroup) ask(step raftStep) (hostproc.Answers, error) {
+	return hostproc.Each(g.processes, func(int) any { return step })
 }
 
-// fail aborts the current measurement. Only the first error is kept.
-func (g *raftGroup) fail(err error) {
-	g.failOnce.Do(func() {
-		g.err = err
-		close(g.failed)
-	})
-}
-
-// close stops raft before the transports, so that a late delivery is rejected immediately instead
-// of blocking.
-func (g *raftGroup) close() {
-	for _, r := range g.rafts {
-		r.close()
+func (g *raftGroup) close() (err error) {
+	for _, p := range g.processes {
+		p.Kill()
 	}
-	g.group.close()
-}
-
-func (g *raftGroup) appliedByAll() uint64 {
-	low := g.rafts[0].applied.Load()
-	for _, r := range g.rafts[1:] {
-		low = min(low, r.applied.Load())
+	if g.network != nil {
+		err = g.network.Close()
 	}
-	return low
-}
-
-// traffic returns the number of messages and bytes that all members have sent so far.
-func (g *raftGroup) traffic() (t traffic) {
-	for _, r := range g.rafts {
-		t.messages += r.sent.messages.Load()
-		t.bytes += r.sent.bytes.Load()
-		if dv, ok := r.unwrapped().(*compat.Transport); ok {
-			for _, p := range dv.State().Peers {
-				for _, l := range p.Links {
-					t.wire += l.BytesSent
-				}
-			}
-		}
+	if g.disks != nil {
+		err = errors.Join(err, g.disks.Close())
 	}
-	return t
-}
-
-// check verifies that all members have applied the same entries, and that these match the
-// acknowledged proposals. No proposal may be in flight.
-func (g *raftGroup) check() error {
-	acked := make([]uint64, len(g.clients))
-	for i, c := range g.clients {
-		acked[i] = c.seq
-	}
-	first := g.rafts[0]
-	for _, r := range g.rafts {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if err := r.history.checkAcknowledged(acked); err != nil {
-			return fmt.Errorf("member %s: %w", r.id, err)
-		}
-		if r == first {
-			continue // The first member stays locked for the comparisons below.
-		}
-		if err := first.history.equal(r.history); err != nil {
-			return fmt.Errorf("members %s and %s: %w", first.id, r.id, err)
-		}
-	}
-	return nil
+	return errors.Join(err, os.RemoveAll(g.dir))
 }

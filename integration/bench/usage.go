@@ -16,12 +16,20 @@ type usage struct {
 }
 
 func readUsage() (usage, error) {
-	var ru unix.Rusage
-	if err := unix.Getrusage(unix.RUSAGE_SELF, &ru); err != nil {
-		return usage{}, fmt.Errorf("getrusage: %w", err)
+	cpu, err := cpuTime()
+	if err != nil {
+		return usage{}, err
 	}
 	var ms runtime.MemStats
 	runtime.ReadMemStats(&ms)
-	cpu := time.Duration(ru.Utime.Nano() + ru.Stime.Nano())
 	return usage{time.Now(), cpu, ms.Mallocs}, nil
+}
+
+// cpuTime returns the CPU time that this process has used.
+func cpuTime() (time.Duration, error) {
+	var ru unix.Rusage
+	if err := unix.Getrusage(unix.RUSAGE_SELF, &ru); err != nil {
+		return 0, fmt.Errorf("getrusage: %w", err)
+	}
+	return time.Duration(ru.Utime.Nano() + ru.Stime.Nano()), nil
 }

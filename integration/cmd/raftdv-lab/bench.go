@@ -23,8 +23,8 @@ func newBenchCmd() *cobra.Command {
 		Use:   "bench",
 		Short: "Compare the transport with rafthttp, and etcd-dv with etcd",
 		Long: `Bench compares the raftdv transport with rafthttp, and etcd-dv with stock etcd. Each
-benchmark alternates between the two systems in a single run. The transport and raft
-benchmarks run inside this process; the others start real clusters. With --endpoints, cost
+benchmark alternates between the two systems in a single run. The transport benchmark
+runs inside this process; the others start a process for each member. With --endpoints, cost
 and failover measure a cluster of yours instead, and compare shows two such results.
 
 Results are ratios with confidence intervals. An interval that contains 1 means that no
@@ -281,27 +281,4 @@ func benchFlags(cmd *cobra.Command, cfg *bench.Config, ports []string) {
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
 	cli.Complete(cmd, "ports", ports...)
 	cli.Complete(cmd, "scheme", "http", "https", bench.BothSchemes)
-}
-
-func newBenchRaftCmd() *cobra.Command {
-	cfg := bench.DefaultRaft()
-	cmd := &cobra.Command{
-		Use:   "raft",
-		Short: "Compare the commit rate and latency of raft groups with rafthttp",
-		Long: `Raft runs raft groups in this process over loopback, and alternates between one of the
---ports and rafthttp. Each member has a raft node with etcd's settings, a Ready loop like
-etcd's, and an in-memory log. Each client proposes an entry at the leader and waits until
-the leader has applied it before proposing the next.
-
-All members must apply the same entries, and each acknowledged proposal exactly once. A
-measurement during which the leader changes is repeated and counted in "repeats" in the
-JSON output.`,
-		Example: `  raftdv-lab bench raft                                 # about a minute and a half
-  raftdv-lab bench raft --ports=rafthttp                # measure the noise
-  raftdv-lab bench raft --ports=udp,stream --in-flight=1,8,64,512 --scheme=both --json`,
-	}
-	benchFlags(cmd, &cfg.Config, bench.Ports())
-	cmd.Flags().IntSliceVar(&cfg.InFlight, "in-flight", cfg.InFlight,
-		"numbers of clients, each with one proposal in flight")
-	return benchCommand(cmd, &cfg.Progress, preset(bench.RunRaft, &cfg))
 }

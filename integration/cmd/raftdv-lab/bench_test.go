@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/raftdv/dv/internal/dev/golden"
+	"github.com/raftdv/dv/internal/ops/cli/clitest"
 
 	"github.com/raftdv/dv/integration/bench"
 	"github.com/raftdv/dv/integration/bench/clusterbench"
@@ -26,6 +27,7 @@ import (
 
 func runBench(t *testing.T, args ...string) (stdout, stderr string, err error) {
 	t.Helper()
+	t.Setenv(clitest.RunMainEnv, "1") // for the members' processes
 	cmd := newRootCmd()
 	var out, progress strings.Builder
 	cmd.SetOut(&out)
@@ -122,6 +124,18 @@ func TestBenchRaftPrintsTable(t *testing.T) {
 	}
 }
 
+func TestBenchRaftRowComparesTheLibrariesWithAllPeers(t *testing.T) {
+	out, _, err := runBench(t, "raft", "--rows=memory-10k", "--pairs=1", "--duration=30ms")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, peer := range bench.RaftPeers() {
+		if want := "memory-10k: udp, 3 members, http, 32 in flight, node against " + peer; !strings.Contains(out, want) {
+			t.Errorf("the table lacks %q:\n%s", want, out)
+		}
+	}
+}
+
 // --svg writes one plot per metric and prints the file names.
 func TestBenchWritesSVGPlots(t *testing.T) {
 	for _, args := range [][]string{quick, quickRaft} {
@@ -176,6 +190,8 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 		"twice":     {[]string{"transport", "--ports=udp,udp"}, "listed twice"},
 		"scheme":    {[]string{"raft", "--scheme=wax"}, "use both, http, https"},
 		"in flight": {[]string{"raft", "--in-flight=0"}, "use 1 to 16384"},
+		"rate":      {[]string{"raft", "--rate=100", "--in-flight=1"}, "use only one of them"},
+		"row":       {[]string{"raft", "--rows=all", "--disk=real"}, "has its own --disk"},
 		"svg path":  {append(quick, "--svg=/dev/null/plots"), "pass a writable directory"},
 		"command":   {[]string{"rafft"}, "unknown command"},
 		"number":    {[]string{"raft", "--pairs=x"}, "invalid argument"},

@@ -24,7 +24,7 @@ the CPU time of all members per operation. The benchmarks also have these result
 - raft: "commits_per_s", the raft messages that all members pass to their transports
   ("messages_per_commit", "bytes_per_commit"), the bytes on the network, with headers and
   retransmissions ("wire_bytes_per_commit"), and the time from proposing to applying at the
-  leader ("p50_us", "p99_us").
+  clients' member ("p50_us", "p99_us"). Only port and rafthttp count messages.
 - cost and disk: "operations", "ops_per_s", the whole idle cluster's "packets_per_s",
   "route_changes", the leader's new WAL "segments", and the average member's
   "idle_cpu_percent" and "rss_mib".
