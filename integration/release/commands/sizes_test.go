@@ -151,6 +151,7 @@ var sizes = []size{
 	{of: "raftdv-lab storm", add: "failover --explain"},
 
 	{of: "raftdv-lab bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
+	{of: "raftdv-lab bench raft --rows=", add: "--rows=memory-1 --pairs=1 --duration=100ms"},
 	{of: "raftdv-lab bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
 	{
 		of:  "raftdv-lab bench groups",

@@ -117,7 +117,12 @@ func (sc scope) pages() map[string][]string {
 	return pages
 }
 
-// startsClusters reports whether any step needs root and the servers.
+// needsRoot reports whether any step runs real processes, with emulated disks or links.
+func (sc scope) needsRoot() bool {
+	return slices.ContainsFunc(sc.steps(), func(s step) bool { return !s.simulated() })
+}
+
+// startsClusters reports whether any step needs the servers.
 func (sc scope) startsClusters() bool {
 	return slices.ContainsFunc(sc.steps(), step.startsClusters)
 }

@@ -59,11 +59,14 @@ func run(ctx context.Context, root, commit, only string) error {
 		return err
 	}
 
-	build := []string{"go", "build", "-C", "integration", "-o", "../" + lab, "./cmd/raftdv-lab"}
-	if selected.startsClusters() {
+	if selected.needsRoot() {
 		if err := checkMachine(); err != nil {
 			return err
 		}
+	}
+
+	build := []string{"go", "build", "-C", "integration", "-o", "../" + lab, "./cmd/raftdv-lab"}
+	if selected.startsClusters() {
 		build = []string{"make", "lab", "BIN=bin"}
 	}
 

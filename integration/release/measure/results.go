@@ -81,7 +81,11 @@ func (c comparison) Interval(metric string) (string, error) {
 	if !ok {
 		return "", fmt.Errorf("%s has no ratio of %s", c.Name, metric)
 	}
-	return fmt.Sprintf("%.2f (%.2f–%.2f)", ratio.Median, ratio.Lo, ratio.Hi), nil
+	return formatInterval(ratio), nil
+}
+
+func formatInterval(i measure.Interval) string {
+	return fmt.Sprintf("%.2f (%.2f–%.2f)", i.Median, i.Lo, i.Hi)
 }
 
 // MedianRange formats the lowest and the highest median ratio of a metric among the comparisons of a step.

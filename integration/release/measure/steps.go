@@ -73,7 +73,8 @@ var steps = []step{
 		name: "ordered",
 		args: "bench delivery --peer-tls --members=3 --network=close --pairs=3 --trials=3 --duration=500ms",
 	},
-	{name: "raft", args: "bench raft --members=3 --ports=udp,stream --in-flight=1,64,512"},
+	// The temporary directory may be in memory.
+	{name: "raft", args: "bench raft --rows=all --dir=" + resultsDir},
 	{name: "barrier", args: "bench barrier --phases=30"},
 	{name: "storm", args: "storm integration/storm/scenarios/election-storm.yaml"},
 	{name: "nominees", args: "storm integration/storm/scenarios/three-rounds.yaml --seeds=4 --where=transport=dv"},
