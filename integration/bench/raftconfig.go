@@ -102,7 +102,8 @@ func (c RaftConfig) Validate() error {
 	}
 	for _, cell := range c.raftCells() {
 		if len(cell.usable(c.Systems)) == 0 || len(cell.usable(c.Peers)) == 0 {
-			return fmt.Errorf("%v: nothing to compare: name a system and a peer that accept proposals at a %s", cell, cell.Clients)
+			return fmt.Errorf("%v: nothing to compare: name a system and a peer that accept proposals at a %s, "+
+				"and a disk for the replica", cell, cell.Clients)
 		}
 	}
 	return nil
@@ -155,7 +156,7 @@ func (c *RaftConfig) cellsOfRow(row string) (cells []raftCell) {
 func (c raftCell) usable(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		s, _ := findRaftSystem(name)
-		return s.leaderOnly && c.Clients == AtFollower
+		return (s.leaderOnly && c.Clients == AtFollower) || (s.durableOnly && c.Disk == DiskNone)
 	})
 }
 

@@ -22,6 +22,8 @@ type raftSystem struct {
 	isPeer bool
 	// leaderOnly reports whether followers refuse proposals.
 	leaderOnly bool
+	// durableOnly reports whether the system cannot keep its log in memory alone.
+	durableOnly bool
 	// start starts a member of a new group, which runs until its process ends. All members start at the same time.
 	start func(*raftEnv) (*raftMember, error)
 }

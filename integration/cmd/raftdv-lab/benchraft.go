@@ -34,12 +34,13 @@ The groups take turns, and each system is compared with each peer.
 
   port       raft's own Node on etcd-dv's transport, over one of the --ports
   node       raftdv.Node, over one of the --ports, with the loop of its package comment
+  replica    package raftdv/replica, with its own log; it needs a disk
   rafthttp   raft's own Node on etcd's transport
   hashicorp  hashicorp/raft with its largest batches; it takes proposals only at the leader
 
 port and rafthttp have etcd's loop, which sends and applies before it syncs. With a disk,
-hashicorp writes to raft-wal, and the others to etcd's WAL. "bench disk --help" explains the
-emulated disks. They and --rtt need root, and are reported as skipped without it.
+hashicorp writes to raft-wal, and port, node and rafthttp to etcd's WAL. "bench disk --help"
+explains the emulated disks. They and --rtt need root, and are reported as skipped without it.
 
 Each client runs in a member's process, proposes an entry, and waits until that member has
 applied it before proposing the next. With --rate, proposals arrive at random times instead,

@@ -81,6 +81,11 @@ func (t *libraryTable) cells(row []comparison) ([]string, error) {
 
 	for _, library := range t.Libraries {
 		against := slices.DeleteFunc(slices.Clone(row), func(c comparison) bool { return c.Systems[0] != library })
+		if len(against) == 0 && row[0].Setting["disk"] == bench.DiskNone {
+			cells = append(cells, "–", "–", "–") // The library always writes to a disk.
+			continue
+		}
+
 		ours, err := againstBest(against, metric)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", library, err)
