@@ -28,7 +28,10 @@ type Config struct {
 	// ID identifies this member. Network.Peers must have its URL.
 	ID fabric.MemberID
 	// Bootstrap starts a new cluster, whose voters are the members in Network.Peers. Set it at each of them, with the
-	// same Peers, and never at a member that is added later. It has no effect once Dir holds a log.
+	// same Peers, and never at a member that is added later.
+	//
+	// It has no effect once Dir holds a log, but unset it after the first start. A member that has lost its directory
+	// would otherwise vote as if the cluster were new, which can lose acknowledged commands.
 	Bootstrap bool
 
 	// SnapshotAfter is the number of bytes that the log takes in memory between two snapshots. The default is 64 MiB.

@@ -6,7 +6,7 @@
 //
 //	r, err := replica.Open(replica.Config{
 //		ID:        1,
-//		Bootstrap: true, // only at the first members of the cluster
+//		Bootstrap: true, // only at the first start of the first members
 //		Config: raftdv.Config{
 //			Dir:     "/var/lib/app",
 //			Network: mesh.Config{ClusterID: 1, Peers: urls, TLS: mutualTLS},
@@ -17,7 +17,8 @@
 // reads the state. Both are linearizable. The program should exit when [Replica.Done] is closed. The directory
 // raftdv/replica/examples/durablemap has a complete service.
 //
-// Without mutual TLS, anyone who can reach a member can read and replace the data; see docs/library/network.md.
+// Without mutual TLS, anyone who can reach a member can read and replace the data; see docs/library/network.md. Set
+// Network.Logger, which reports wrong URLs, cluster IDs and certificates.
 //
 // # Unknown outcomes
 //
@@ -34,13 +35,14 @@
 //  3. Call [Replica.Promote] at the new member. It waits until the member has caught up, and makes it a voter.
 //
 // [Replica.Remove] removes a member. An ID is never used again, so replace a member that has lost its directory with
-// one that has a new ID, and remove the old one first.
+// one that has a new ID, and remove the old one first. Under its old ID, its vote could lose acknowledged commands, so a
+// member without a log and without Bootstrap stops if it is asked to vote.
 //
 // # Crashes and disks
 //
 // A command is on the disks of a majority before it is applied. Open discards a write that a crash has interrupted,
-// and refuses any other damage with [ErrDamaged]. Only after a crash, damage that reaches the very last write cannot
-// be told from an interruption. Open logs a warning whenever it discards a write.
+// and refuses any other damage to the log or a snapshot with [ErrDamaged]. Only after a crash, damage that reaches the
+// very last write cannot be told from an interruption. Open logs a warning whenever it discards a write.
 //
 // If the disk fails or is full, the replica stops, and [Replica.Err] wraps the system's error. Nothing is lost: make
 // room, and open the replica again. The directory needs room for the log and three snapshots.
@@ -52,7 +54,7 @@
 //
 //  1. Stop all members, and keep the others from restarting, or an old majority can run as a second cluster.
 //  2. Call [LogEnd] at each survivor, and choose the one with the highest term, and then the highest index.
-//  3. Copy its directory, and call [Recover] there with a new Network.ClusterID.
+//  3. Keep a copy of its directory. Call [Recover] at that survivor only, with a new Network.ClusterID.
 //  4. Open its replica with that ID, and add new members.
 //
 // # Limits

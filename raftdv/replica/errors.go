@@ -12,15 +12,21 @@ var (
 	ErrUnknownOutcome = errors.New("replica: the outcome of the request is unknown")
 	// ErrClosed means that [Replica.Close] has been called.
 	ErrClosed = errors.New("replica: closed")
-	// ErrDamaged means that a file in Config.Dir is missing, or does not hold what was written. The error names the
-	// file.
+	// ErrDamaged means that a file of the log or a snapshot is missing, or does not hold what was written. The error
+	// names the file.
 	ErrDamaged = errors.New("the directory is damaged")
 )
 
+// replaceAdvice is the remedy for a member that has lost data.
+const replaceAdvice = "remove this member from the cluster, and add one with a new ID and an empty directory"
+
+var errNoLog = errors.New("the cluster takes this member for a voter, but it has no log: if it has lost its directory, " +
+	replaceAdvice + "; if the cluster is new, set Bootstrap")
+
 // damaged returns an ErrDamaged for the file name. The format completes a sentence that begins with that name.
 func damaged(name, format string, args ...any) error {
-	return fmt.Errorf("%w: %s %s: remove this member from the cluster, and add one with a new ID and an empty directory",
-		ErrDamaged, name, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s %s: %s; if it is the only one, restore a copy of its directory",
+		ErrDamaged, name, fmt.Sprintf(format, args...), replaceAdvice)
 }
 
 // writeFailed explains an error of the disk in writing the file name.

@@ -56,6 +56,9 @@ func (r *Replica[R]) run() error {
 // handle stores and applies a Ready. It wakes the callers before Advance, so that their next commands can share the
 // next write.
 func (r *Replica[R]) handle(rd *raft.Ready) error {
+	if r.votesWithoutLog(rd) {
+		return errNoLog
+	}
 	if rd.SoftState != nil {
 		r.leader.Store(rd.Lead)
 	}
@@ -84,6 +87,17 @@ func (r *Replica[R]) handle(rd *raft.Ready) error {
 	}
 	r.node.Advance()
 	return nil
+}
+
+// votesWithoutLog reports whether rd would cast the vote of a member that has no log. A new member never does, because
+// it is a learner until it has caught up. A voter that has lost its directory could elect a leader that lacks
+// acknowledged commands.
+func (r *Replica[R]) votesWithoutLog(rd *raft.Ready) bool {
+	if rd.GetVote() == raft.None || len(rd.Entries) > 0 || !raft.IsEmptySnap(rd.Snapshot) {
+		return false
+	}
+	last, _ := r.storage.LastIndex() // It never fails.
+	return last == 0
 }
 
 // appliesBeforeWrite returns how many of the committed entries of rd need not wait for its write: those that are stored

@@ -46,8 +46,13 @@ func (r *Replica[R]) Add(ctx context.Context, id fabric.MemberID, url string) er
 
 // Promote makes this member a voter, unless it is one. It first waits until the member has caught up, so that the
 // majority never depends on a member that does not work. Give ctx a deadline that allows for the transfer of a
-// snapshot. The errors are those of [Replica.Propose].
+// snapshot. Promote returns an error if Config.Bootstrap is set, and otherwise the errors of [Replica.Propose].
 func (r *Replica[R]) Promote(ctx context.Context) error {
+	if r.cfg.Bootstrap {
+		return fmt.Errorf("replica: cannot promote member %v, because it has Bootstrap set, and so has founded a cluster: "+
+			"open a member that joins one with an empty directory and without Bootstrap", r.cfg.ID)
+	}
+
 	voters, _, err := r.Members(ctx)
 	if err != nil {
 		return fmt.Errorf("replica: wait for member %v to catch up, which requires that it has been added: %w", r.cfg.ID, err)

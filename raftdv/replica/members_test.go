@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"os"
 	"testing"
 	"time"
 
@@ -32,8 +33,34 @@ func TestLearnerServesRequestsAndBecomesVoter(t *testing.T) {
 func TestMemberThatWasNotAddedCannotPromoteItself(t *testing.T) {
 	inCluster(t, 1, func(c *cluster) {
 		c.start(1, 2)
-		wantError(c.T, c.members[2].Promote(c.within(3*time.Second)), context.DeadlineExceeded, false)
+		err := c.members[2].Promote(c.within(3 * time.Second))
+		wantError(c.T, err, context.DeadlineExceeded, false)
+		wantRefusal(c.T, err, "has no log yet")
+		wantRefusal(c.T, c.members[1].Promote(c.Context()), "has Bootstrap set")
 		c.checkMembers(1, "[1] []")
+	})
+}
+
+// The member that has missed commands may not know that the emptied one ever had a log.
+func TestVoterThatHasLostItsDirectoryElectsNobody(t *testing.T) {
+	inCluster(t, 3, func(c *cluster) {
+		c.start(3)
+		time.Sleep(time.Second)
+		c.cutPower(3)
+		c.start(1, 2)
+		c.put(1, 3)
+		c.cutPower(1, 2)
+
+		delete(c.disks, 2)
+		emptied := c.config(2)
+		emptied.Bootstrap = false
+		must(c, os.RemoveAll(emptied.Dir))
+		must(c, c.open(emptied, new(list)))
+		c.start(3)
+		c.awaitFailure(2, errNoLog)
+
+		c.start(1)
+		c.check(1, 3)
 	})
 }
 

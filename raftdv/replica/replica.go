@@ -43,6 +43,7 @@ type StateMachine[R any] interface {
 type Replica[R any] struct {
 	cfg      Config
 	node     *raftdv.Node
+	storage  *storage
 	requests requests[R]
 	leader   atomic.Uint64
 
@@ -56,7 +57,6 @@ type Replica[R any] struct {
 	conf    *raftpb.ConfState
 
 	// The goroutine of the loop owns the fields below.
-	storage *storage
 	applied uint64
 	reads   []raft.ReadState // those that wait for their index to be applied
 	unsaved int64            // size of the entries that were applied since the last call of Save

@@ -90,15 +90,27 @@ func (r *Replica[R]) request(ctx context.Context, submit func(ctx context.Contex
 	}
 
 	if err := submit(ctx, id); err != nil {
-		r.requests.complete(id, outcome[R]{err: err, unknown: r.wasInterrupted(ctx, err)})
+		r.requests.complete(id, outcome[R]{err: r.explainTimeout(err), unknown: r.wasInterrupted(ctx, err)})
 	}
 	select {
 	case o := <-completed:
 		return o
 	case <-ctx.Done():
-		r.requests.complete(id, outcome[R]{err: ctx.Err(), unknown: true})
+		r.requests.complete(id, outcome[R]{err: r.explainTimeout(ctx.Err()), unknown: true})
 		return <-completed
 	}
+}
+
+// explainTimeout adds the likely cause to err if that is a timeout, and this member knows of no leader.
+func (r *Replica[R]) explainTimeout(err error) error {
+	if !errors.Is(err, context.DeadlineExceeded) || r.Leader() != 0 {
+		return err
+	}
+	if last, _ := r.storage.LastIndex(); last == 0 {
+		return fmt.Errorf("%w: this member has no log yet: "+
+			"add it to a cluster with the same ClusterID, or set Bootstrap at the first members of a new one", err)
+	}
+	return fmt.Errorf("%w: this member knows of no leader: check that it reaches a majority of the voters", err)
 }
 
 // withDeadline gives ctx a deadline if it has none, because a request can be lost.

@@ -27,8 +27,7 @@ const segmentsPerSnapshot = 4
 // The last record of the log describes the whole directory, so each change is atomic. A snapshot is durable before a
 // record names it, and a file is removed only when the last durable record no longer does.
 //
-// The Node calls the methods of raft.Storage and raftdv.SnapshotStreamer from any goroutine. The replica's loop calls
-// the others.
+// Any goroutine may call the methods of raft.Storage and raftdv.SnapshotStreamer. The replica's loop calls the others.
 type storage struct {
 	*raft.MemoryStorage
 	disk     Disk
@@ -118,7 +117,8 @@ func fitTogether(rd *raft.Ready) bool {
 // repair prepares the directory for writing.
 func (s *storage) repair() error {
 	if s.contents.torn {
-		s.logger.Warn("discarding the last write to the log, which a crash has interrupted", slog.Uint64("record", s.log.next))
+		s.logger.Warn("discarding the incomplete last write to the log; a crash has interrupted it, or else it is damaged",
+			slog.Uint64("record", s.log.next))
 	}
 	err := s.log.repair(s.contents)
 	s.contents = nil
