@@ -18,8 +18,8 @@ type pacer struct {
 	began time.Time
 	timer *time.Timer
 
-	// notices are appends that only announce a commit, and wait to be merged with the next. They never wait
-	// while raft has nothing to do.
+	// notices are appends that only announce a commit, and wait to be merged with the next. They are sent before
+	// Node.run waits for an input.
 	notices []*raftpb.Message
 	// asked is when a follower last forwarded a proposal or a read. Any goroutine may set it.
 	asked timing.Instant

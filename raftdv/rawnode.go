@@ -244,7 +244,11 @@ func (r *rawNode) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) 
 	if err != nil {
 		return err
 	}
-	return r.Step(ctx, proposalOf(&raftpb.Entry{Type: typ.Enum(), Data: data}))
+
+	return r.withLeader(ctx, func() error {
+		_ = r.stepProposal(proposalOf(&raftpb.Entry{Type: typ.Enum(), Data: data})) // A raft.Node reports no drop.
+		return nil
+	})
 }
 
 func (r *rawNode) ReadIndex(ctx context.Context, rctx []byte) error {

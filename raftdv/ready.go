@@ -71,6 +71,7 @@ func checkStored(s raft.Storage, rd *raft.Ready) error {
 // run runs raft, and passes its Readys to the program, one at a time, until the node stops.
 func (n *Node) run() {
 	defer chans.Drain(n.ready)
+	defer n.send(nil) // The program may have acknowledged a commit that the followers do not know of.
 
 	for n.ctx.Err() == nil {
 		wakeFor := forAppend
@@ -138,9 +139,11 @@ func (n *Node) handle(rd *raft.Ready) error {
 		n.transport.Stored(rd)
 	}
 
-	// A leader that has removed itself has no later chance to announce that commit.
+	// A leader that has removed itself has no later chance to announce that commit. Nor has one that stops, if only
+	// the program carries its messages. A follower's quorum read waits for commits without asking the leader.
 	description := n.describe(rd)
-	kept := !changes && n.pacer.keepNotices(description, rd.Messages)
+	urgent := changes || n.cfg.Fallback || n.cfg.QuorumReads
+	kept := !urgent && n.pacer.keepNotices(description, rd.Messages)
 	if (!writes || leads) && !kept {
 		n.send(rd.Messages)
 	}
@@ -190,7 +193,9 @@ func (n *Node) connect() {
 		defer close(done)
 		n.cluster.connect(n.transport)
 	})
-	n.raft.serveUntil(done)
+	if !n.raft.serveUntil(done) {
+		<-done
+	}
 }
 
 // send sends the pacer's notices, and then msgs.

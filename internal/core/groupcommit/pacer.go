@@ -60,7 +60,7 @@ type Ready struct {
 type Pacer struct {
 	write time.Duration // the smoothed duration of a write
 	sync  time.Duration // the part of it that does not depend on the number of entries
-	entry time.Duration // what each entry added to the last write of many
+	entry time.Duration // what each entry adds to a write of many
 
 	splits, awaits, gathers backoff
 
@@ -89,7 +89,9 @@ type gathering struct {
 // Advanced records that the program has finished rd.
 func (p *Pacer) Advanced(now time.Duration, rd Ready) {
 	if !rd.MayHold {
-		*p = Pacer{}
+		p.last = write{}
+		p.gathering = gathering{}
+		p.returning = false
 		return
 	}
 
@@ -137,13 +139,15 @@ func (p *Pacer) wrote(now time.Duration, rd Ready) {
 		p.awaits.record(false)
 	}
 
+	// A leader's first write is the empty entry of its term. While all later ones are large, the estimate of a sync
+	// cannot rise, which errs on the side of not waiting.
 	p.write = smooth(p.write, rd.Took)
 	if (rd.Entries <= fewEntries && rd.Bytes <= MaxBytes) || p.sync == 0 {
 		p.sync = smooth(p.sync, rd.Took)
 	}
 	p.sync = min(p.sync, p.write)
 	if rd.Entries > fewEntries {
-		p.entry = (rd.Took - p.sync) / time.Duration(rd.Entries)
+		p.entry = smooth(p.entry, max(rd.Took-p.sync, 0)/time.Duration(rd.Entries))
 	}
 
 	p.last = write{index: rd.LastIndex, ended: now}
