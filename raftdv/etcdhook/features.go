@@ -30,8 +30,8 @@ const (
 	// LeaseInheritance makes leases keep their remaining time through the changes of leader that stock etcd
 	// would not have had.
 	LeaseInheritance Feature = "lease-inheritance"
-	// GRPCTuning serves client calls with reused goroutines and fixed flow-control windows, and those of grpc-go
-	// with gRPC's own server even on a TLS port that also serves HTTP.
+	// GRPCTuning serves client calls with reused goroutines, larger stacks and fixed flow-control windows, and those
+	// of grpc-go with gRPC's own server even on a TLS port that also serves HTTP.
 	GRPCTuning Feature = "grpc-tuning"
 	// DataCheck makes the member check its records and compare its keys with its peers'.
 	DataCheck Feature = "data-check"

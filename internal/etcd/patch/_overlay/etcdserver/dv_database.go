@@ -11,6 +11,7 @@ import (
 
 // dvStartWorkers starts the goroutines that run until the server stops.
 func (s *EtcdServer) dvStartWorkers() {
+	s.GoAttach(func() { s.r.dv.HoldStackBallast(s.ctx) })
 	s.GoAttach(func() { s.r.dv.Supervise(s.ctx) })
 	s.GoAttach(func() { s.r.dv.RunDataCheck(s.ctx) })
 	s.GoAttach(s.dvRecordRevisions)
