@@ -77,6 +77,9 @@ type write struct {
 	awaited bool // they stay out until index is committed
 }
 
+// isAwaitedCommit reports whether w is awaited, and committed by rd.
+func (w write) isAwaitedCommit(rd Ready) bool { return w.awaited && rd.Commit >= w.index }
+
 // A gathering is the wait for the callers that a commit has released.
 type gathering struct {
 	held     int // the proposals that waited before the commit
@@ -117,8 +120,9 @@ func (p *Pacer) committed(now time.Duration, rd Ready) {
 	// after 1.5(w+d) if the leader waits, and after 2.5w if it does not, so waiting pays while d < 2w/3.
 	// A leader that is always busy saves one sync by waiting, so d must be shorter than that too.
 	near := false
-	if p.last.awaited && rd.Commit >= p.last.index {
-		near = now-rd.Took-p.last.ended < min(p.write*2/3, p.sync)
+	if p.last.isAwaitedCommit(rd) {
+		delay := now - rd.Took - p.last.ended
+		near = delay < min(p.write*2/3, p.sync)
 		p.awaits.record(near)
 	}
 	if rd.Commit >= p.last.index {
@@ -169,8 +173,12 @@ func (p *Pacer) Deadline() time.Duration { return p.last.ended + min(p.write, Ma
 // AppendFollows reports whether the leader expects to append proposals right after rd, which it has not advanced
 // yet. That append can then announce the commits in rd, which saves each follower a message and a Ready.
 func (p *Pacer) AppendFollows(rd Ready) bool {
-	awaited := p.last.awaited && rd.Commit >= p.last.index
-	return rd.MayHold && rd.Entries == 0 && awaited && (rd.Held > 0 || p.returning)
+	if !rd.MayHold || rd.Entries > 0 || !p.last.isAwaitedCommit(rd) {
+		return false
+	}
+
+	// Proposals are waiting already, or the callers that rd releases are likely to return.
+	return rd.Held > 0 || p.returning
 }
 
 // Next returns what to do with the backlog. hasReady reports whether raft has a Ready without it.
@@ -205,7 +213,10 @@ func (p *Pacer) gather(now time.Duration, backlog Backlog) bool {
 		g.seen = backlog.Count
 		g.idle = 0
 	}
-	if returned < g.released && now < g.until && g.idle < maxIdleYields && backlog.Bytes <= MaxBytes {
+
+	stillReturning := returned < g.released && g.idle < maxIdleYields
+	mayWait := now < g.until && backlog.Bytes <= MaxBytes
+	if stillReturning && mayWait {
 		g.idle++
 		return true
 	}
