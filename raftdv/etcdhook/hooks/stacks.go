@@ -20,7 +20,7 @@ const (
 // ballast raises the average to what a call needs. Its effect fades among thousands of goroutines, where larger
 // stacks would cost memory.
 func (m *Member) HoldStackBallast(ctx context.Context) {
-	if !m.isZero() && m.settings.GRPCTuning {
+	if m.tunesGRPC() {
 		waitBelowFrames(ctx, ballastFrames)
 	}
 }
