@@ -21,15 +21,18 @@ func startReplica(env *raftEnv) (*raftMember, error) {
 	network := env.network()
 	network.Logger = slog.New(slog.DiscardHandler)
 
-	r, err := replica.Open(replica.Config{
-		ID:        fabric.MemberID(env.ID),
-		Bootstrap: true,
+	cfg := replica.Config{
+		ID: fabric.MemberID(env.ID),
 		Config: raftdv.Config{
 			Network:      network,
 			Dir:          filepath.Join(env.Dir, "replica"),
 			SuspectAfter: electionTicks * raftTick, // See startNode.
 		},
-	}, replicaMachine{env: env})
+	}
+	if err := replica.Create(cfg); err != nil {
+		return nil, err
+	}
+	r, err := replica.Open(cfg, replicaMachine{env: env})
 	if err != nil {
 		return nil, err
 	}

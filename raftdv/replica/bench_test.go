@@ -33,11 +33,12 @@ func BenchmarkPropose(b *testing.B) {
 
 	members := map[fabric.MemberID]*Replica[struct{}]{}
 	for id, l := range listeners {
-		cfg := Config{ID: id, Bootstrap: true}
+		cfg := Config{ID: id}
 		cfg.Dir = b.TempDir()
 		cfg.Network.Peers = peers
 		cfg.Network.Listener = l
 		cfg.Network.Logger = slog.New(slog.DiscardHandler)
+		must(b, Create(cfg))
 		r, err := Open(cfg, discard{})
 		must(b, err)
 		defer r.Close()

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -27,12 +25,6 @@ type Config struct {
 
 	// ID identifies this member. Network.Peers must have its URL.
 	ID fabric.MemberID
-	// Bootstrap starts a new cluster, whose voters are the members in Network.Peers. Set it at each of them, with the
-	// same Peers, and never at a member that is added later.
-	//
-	// It has no effect once Dir holds a log, but unset it after the first start. A member that has lost its directory
-	// would otherwise vote as if the cluster were new, which can lose acknowledged commands.
-	Bootstrap bool
 
 	// SnapshotAfter is the number of bytes that the log takes in memory between two snapshots. The default is 64 MiB.
 	// Raise it if the state is much larger than that, or the replica spends its time saving it.
@@ -76,6 +68,15 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
+// checkMember returns an error if no member can have the ID or the URL.
+func (c *Config) checkMember(id fabric.MemberID, url string) error {
+	if id == 0 {
+		return errors.New("give each member a positive ID")
+	}
+	_, err := c.Network.ParseURL(url)
+	return err
+}
+
 func (c *Config) logger() *slog.Logger {
 	return cmp.Or(c.Network.Logger, slog.Default()).With(slog.String("local-member-id", c.ID.String()))
 }
@@ -101,14 +102,5 @@ func (c *Config) startNode(s *storage) (*raftdv.Node, error) {
 	}
 	nodeConfig := c.Config
 	nodeConfig.Dir = c.nodeDir(c.Network.ClusterID)
-	if !c.Bootstrap || !s.log.isEmpty() {
-		return raftdv.RestartNode(raftConfig, nodeConfig)
-	}
-
-	// A later member replays these entries, and needs the URL of a voter that has left since.
-	var peers []raft.Peer
-	for _, id := range slices.Sorted(maps.Keys(c.Network.Peers)) {
-		peers = append(peers, raft.Peer{ID: uint64(id), Context: []byte(c.Network.Peers[id])})
-	}
-	return raftdv.StartNode(raftConfig, peers, nodeConfig)
+	return raftdv.RestartNode(raftConfig, nodeConfig)
 }

@@ -2,11 +2,11 @@
 // commands, and saves and restores its state. A [Replica] does the rest: it runs a [raftdv.Node], keeps the log and
 // the snapshots on disk, and compacts them. The package is experimental.
 //
-// Each member opens a replica with an empty state machine:
+// Call [Create] once at each of the first members. From then on, each member opens a replica with an empty state
+// machine:
 //
 //	r, err := replica.Open(replica.Config{
-//		ID:        1,
-//		Bootstrap: true, // only at the first start of the first members
+//		ID: 1,
 //		Config: raftdv.Config{
 //			Dir:     "/var/lib/app",
 //			Network: mesh.Config{ClusterID: 1, Peers: urls, TLS: mutualTLS},
@@ -30,13 +30,13 @@
 // # Changing the members
 //
 //  1. Call [Replica.Add] at any member. The new member becomes a learner, which receives the log but has no vote.
-//  2. Open the new member's replica with an empty directory, without Bootstrap, and with the URLs of itself and of
+//  2. Open the new member's replica with an empty directory, without Create, and with the URLs of itself and of
 //     the current members in Network.Peers.
 //  3. Call [Replica.Promote] at the new member. It waits until the member has caught up, and makes it a voter.
 //
 // [Replica.Remove] removes a member. An ID is never used again, so replace a member that has lost its directory with
 // one that has a new ID, and remove the old one first. Under its old ID, its vote could lose acknowledged commands, so a
-// member without a log and without Bootstrap stops if it is asked to vote.
+// member without a log stops if it is asked to vote.
 //
 // # Crashes and disks
 //
@@ -54,7 +54,7 @@
 //
 //  1. Stop all members, and keep the others from restarting, or an old majority can run as a second cluster.
 //  2. Call [LogEnd] at each survivor, and choose the one with the highest term, and then the highest index.
-//  3. Keep a copy of its directory. Call [Recover] at that survivor only, with a new Network.ClusterID.
+//  3. Keep a copy of its directory. Call [Recover] at that survivor only. It returns a new Network.ClusterID.
 //  4. Open its replica with that ID, and add new members.
 //
 // # Limits

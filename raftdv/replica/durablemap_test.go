@@ -42,10 +42,13 @@ func TestDurableMapReplacesMemberAndRestartsWithTLS(t *testing.T) {
 		urlOf := func(id fabric.MemberID) string { return fmt.Sprintf("https://10.0.0.%d:2380", id) }
 
 		open := func(id fabric.MemberID, authority *testcert.Authority) *durablemap.Map {
-			cfg := replica.Config{ID: id, Bootstrap: id == 1, SnapshotAfter: 512}
+			cfg := replica.Config{ID: id, SnapshotAfter: 512}
 			cfg.Dir = filepath.Join(root, id.String())
 			cfg.Network.Peers = map[fabric.MemberID]string{1: urlOf(1), id: urlOf(id)}
 			cfg.Network.Logger = testlog.Slog(t, slog.LevelError)
+			if id == 1 {
+				must(replica.Create(cfg))
+			}
 			var err error
 			cfg.Network.Listener, cfg.Network.Dial, err = network.Attach(urlOf(id))
 			must(err)

@@ -3,6 +3,8 @@ package replica
 import (
 	"errors"
 	"fmt"
+
+	"github.com/raftdv/dv/raftdv"
 )
 
 // These errors are returned wrapped, so test for them with errors.Is.
@@ -21,7 +23,15 @@ var (
 const replaceAdvice = "remove this member from the cluster, and add one with a new ID and an empty directory"
 
 var errNoLog = errors.New("the cluster takes this member for a voter, but it has no log: if it has lost its directory, " +
-	replaceAdvice + "; if the cluster is new, set Bootstrap")
+	replaceAdvice + "; if the cluster is new, empty the directory and call Create")
+
+// withRemedy adds what to do to an error that has stopped the Node, if that depends on who keeps the log.
+func withRemedy(err error) error {
+	if _, ok := errors.AsType[*raftdv.RollbackError](err); ok {
+		return fmt.Errorf("%w: if its directory was emptied or restored, %s", err, replaceAdvice)
+	}
+	return err
+}
 
 // damaged returns an ErrDamaged for the file name. The format completes a sentence that begins with that name.
 func damaged(name, format string, args ...any) error {

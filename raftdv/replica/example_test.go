@@ -43,10 +43,8 @@ func Example() {
 	listener, dial, err := network.Attach(url)
 	check(err)
 
-	state := new(counter)
-	r, err := replica.Open(replica.Config{
-		ID:        1,
-		Bootstrap: true,
+	cfg := replica.Config{
+		ID: 1,
 		Config: raftdv.Config{
 			Dir: dir,
 			Network: mesh.Config{
@@ -56,7 +54,11 @@ func Example() {
 				Logger:   slog.New(slog.DiscardHandler),
 			},
 		},
-	}, state)
+	}
+	check(replica.Create(cfg)) // A real program does this only when it is told to begin a cluster.
+
+	state := new(counter)
+	r, err := replica.Open(cfg, state)
 	check(err)
 	defer r.Close()
 

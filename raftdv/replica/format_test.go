@@ -16,6 +16,7 @@ import (
 // been restarted, added the learner 2, and committed two more. A crash has then torn the write of another one.
 func (c *cluster) withSample(name string) Config {
 	c.template.Network.ClusterID = 4096
+	c.loseDirectory(1)
 	cfg := c.config(1)
 	cfg.Disk = nil
 	must(c, os.CopyFS(cfg.Dir, os.DirFS(filepath.Join("testdata", name))))
@@ -47,7 +48,8 @@ func TestDirectoryOfLaterFormatIsRefusedAndLeftUnchanged(t *testing.T) {
 		before := readDirectory(c.T, cfg.Dir)
 
 		wantError(c.T, c.open(cfg, new(list)), format.ErrLater, false)
-		wantError(c.T, Recover(cfg, new(list)), format.ErrLater, false)
+		_, err := Recover(cfg, new(list))
+		wantError(c.T, err, format.ErrLater, false)
 		if after := readDirectory(c.T, cfg.Dir).with("dv-lock", nil); !maps.EqualFunc(before, after, bytes.Equal) {
 			c.Error("the directory has changed")
 		}

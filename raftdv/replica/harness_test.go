@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -122,19 +123,23 @@ func inCluster(t *testing.T, founders int, test func(c *cluster)) {
 
 func urlOf(id fabric.MemberID) string { return fmt.Sprintf("http://10.0.0.%d:2380", id) }
 
-// config returns the settings of a member, without a listener.
+// config returns the settings of a member, without a listener. The first call for a founder creates its directory.
 func (c *cluster) config(id fabric.MemberID) Config {
-	if c.disks[id] == nil {
+	isNew := c.disks[id] == nil
+	if isNew {
 		c.disks[id] = memdisk.New(uint64(id))
 	}
 	cfg := c.template
 	cfg.ID = id
-	cfg.Bootstrap = int(id) <= c.founders
 	cfg.Dir = filepath.Join(c.root, id.String())
 	cfg.Disk = c.disks[id]
 	cfg.Network.Peers = map[fabric.MemberID]string{id: urlOf(id)}
 	for founder := range fabric.MemberID(c.founders) {
 		cfg.Network.Peers[founder+1] = urlOf(founder + 1)
+	}
+
+	if isNew && int(id) <= c.founders {
+		must(c, Create(cfg))
 	}
 	return cfg
 }
@@ -170,6 +175,12 @@ func (c *cluster) cutPower(ids ...fabric.MemberID) {
 		c.members[id].Close()
 		c.disks[id].CutPower(0)
 	}
+}
+
+// loseDirectory empties the directory of a member that is not running.
+func (c *cluster) loseDirectory(id fabric.MemberID) {
+	c.disks[id] = memdisk.New(uint64(id))
+	must(c, os.RemoveAll(c.config(id).Dir))
 }
 
 func (c *cluster) within(d time.Duration) context.Context {

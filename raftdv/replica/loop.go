@@ -43,7 +43,7 @@ func (r *Replica[R]) run() error {
 		case <-saved:
 			err = r.finishSave()
 		case <-r.node.Done():
-			r.cancel(r.node.Err()) // The Node has logged it.
+			r.cancel(withRemedy(r.node.Err())) // The Node has logged it.
 		case <-r.ctx.Done():
 		}
 		if err != nil {

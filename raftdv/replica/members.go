@@ -33,26 +33,42 @@ func memberIDs(ids []uint64) (members []fabric.MemberID) {
 
 // Add adds the member id, which listens at url, as a learner. A learner serves Propose and Read, but does not count for
 // the majority. Add may be repeated until the member is promoted. It returns an error if id is a voter or has been
-// removed, and otherwise the errors of [Replica.Propose].
+// removed, or if another member has the URL, and otherwise the errors of [Replica.Propose].
 func (r *Replica[R]) Add(ctx context.Context, id fabric.MemberID, url string) error {
-	if id == 0 {
-		return errors.New("replica: cannot add member 0: give each member a positive ID")
-	}
-	if _, err := r.cfg.Network.ParseURL(url); err != nil {
+	ctx, cancel := r.withDeadline(ctx)
+	defer cancel()
+
+	if err := r.checkNewMember(ctx, id, url); err != nil {
 		return fmt.Errorf("replica: cannot add member %v: %w", id, err)
 	}
 	return r.change(ctx, raftpb.ConfChangeAddLearnerNode, id, url)
 }
 
-// Promote makes this member a voter, unless it is one. It first waits until the member has caught up, so that the
-// majority never depends on a member that does not work. Give ctx a deadline that allows for the transfer of a
-// snapshot. Promote returns an error if Config.Bootstrap is set, and otherwise the errors of [Replica.Propose].
-func (r *Replica[R]) Promote(ctx context.Context) error {
-	if r.cfg.Bootstrap {
-		return fmt.Errorf("replica: cannot promote member %v, because it has Bootstrap set, and so has founded a cluster: "+
-			"open a member that joins one with an empty directory and without Bootstrap", r.cfg.ID)
+func (r *Replica[R]) checkNewMember(ctx context.Context, id fabric.MemberID, url string) error {
+	if err := r.cfg.checkMember(id, url); err != nil {
+		return err
+	}
+	voters, learners, err := r.Members(ctx)
+	if err != nil {
+		return err
 	}
 
+	urls := map[fabric.MemberID][]string{r.cfg.ID: {r.cfg.Network.Peers[r.cfg.ID]}}
+	for _, p := range r.State().Peers {
+		urls[p.Member] = p.URLs
+	}
+	for _, other := range slices.Concat(voters, learners) {
+		if other != id && slices.Contains(urls[other], url) {
+			return fmt.Errorf("member %v has the URL %s: remove that member first", other, url)
+		}
+	}
+	return nil
+}
+
+// Promote makes this member a voter, unless it is one. It first waits until the member has caught up, so that the
+// majority never depends on a member that does not work. Give ctx a deadline that allows for the transfer of a
+// snapshot. Promote returns the errors of [Replica.Propose].
+func (r *Replica[R]) Promote(ctx context.Context) error {
 	voters, _, err := r.Members(ctx)
 	if err != nil {
 		return fmt.Errorf("replica: wait for member %v to catch up, which requires that it has been added: %w", r.cfg.ID, err)

@@ -2,10 +2,10 @@ package replica
 
 import (
 	"context"
-	"os"
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -36,7 +36,6 @@ func TestMemberThatWasNotAddedCannotPromoteItself(t *testing.T) {
 		err := c.members[2].Promote(c.within(3 * time.Second))
 		wantError(c.T, err, context.DeadlineExceeded, false)
 		wantRefusal(c.T, err, "has no log yet")
-		wantRefusal(c.T, c.members[1].Promote(c.Context()), "has Bootstrap set")
 		c.checkMembers(1, "[1] []")
 	})
 }
@@ -51,16 +50,47 @@ func TestVoterThatHasLostItsDirectoryElectsNobody(t *testing.T) {
 		c.put(1, 3)
 		c.cutPower(1, 2)
 
-		delete(c.disks, 2)
-		emptied := c.config(2)
-		emptied.Bootstrap = false
-		must(c, os.RemoveAll(emptied.Dir))
-		must(c, c.open(emptied, new(list)))
-		c.start(3)
+		c.loseDirectory(2)
+		c.start(2, 3)
 		c.awaitFailure(2, errNoLog)
 
 		c.start(1)
 		c.check(1, 3)
+	})
+}
+
+func TestMajorityThatHasLostItsDirectoriesBeginsNoCluster(t *testing.T) {
+	inCluster(t, 3, func(c *cluster) {
+		c.start(1, 2, 3)
+		c.put(1, 3)
+		c.cutPower(1, 2, 3)
+
+		c.loseDirectory(2)
+		c.loseDirectory(3)
+		c.start(2, 3)
+		wantError(c.T, c.members[2].Read(c.within(5*time.Second), nil), context.DeadlineExceeded, false)
+	})
+}
+
+func TestCreateRefusesUsedDirectoryAndInvalidPeers(t *testing.T) {
+	inCluster(t, 1, func(c *cluster) {
+		wantRefusal(c.T, Create(c.config(1)), "has been used")
+		c.start(1)
+		c.put(1, 1)
+		c.cutPower(1)
+		wantRefusal(c.T, Create(c.config(1)), "has been used")
+		c.start(1)
+		c.check(1)
+
+		for text, peers := range map[string]map[fabric.MemberID]string{
+			"not in Network.Peers": {1: urlOf(1)},
+			"positive ID":          {0: urlOf(1), 2: urlOf(2)},
+			"10.0.0.1":             {1: "10.0.0.1", 2: urlOf(2)},
+		} {
+			cfg := c.config(2)
+			cfg.Network.Peers = peers
+			wantRefusal(c.T, Create(cfg), text)
+		}
 	})
 }
 
@@ -70,6 +100,8 @@ func TestInvalidChangesAreRejectedAlsoInReplay(t *testing.T) {
 		c.start(1)
 		m, ctx := c.members[1], c.Context()
 		must(c, m.Add(ctx, 2, urlOf(2)))
+		wantRefusal(c.T, m.Add(ctx, 3, urlOf(1)), "member 1 has the URL")
+		wantRefusal(c.T, m.Add(ctx, 3, urlOf(2)), "member 2 has the URL")
 		must(c, m.Remove(ctx, 2))
 
 		wantRefusal(c.T, m.Add(ctx, 0, urlOf(3)), "positive ID")

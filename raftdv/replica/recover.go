@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"os"
 
 	"go.etcd.io/raft/v3"
@@ -27,23 +28,29 @@ func LogEnd(cfg Config) (term, index uint64, err error) {
 	return term, index, s.close()
 }
 
-// Recover makes a member that is not running the only voter of a new cluster, whose ID is cfg.Network.ClusterID. That
-// ID must be new, so that the old members cannot connect. See the package comment for the other steps.
+// Recover makes a member that is not running the only voter of a new cluster. cfg holds the member's present settings.
+// Recover returns the new Network.ClusterID. That is random, so that neither the old members nor a second recovered
+// survivor can connect. See the package comment for the other steps.
 //
 // Recover applies the member's whole log to machine, which must be empty and must not be used afterwards. That includes
 // the commands that the member does not know to be committed, because they may have been acknowledged. If Recover is
-// interrupted, the directory belongs either to the old cluster or to the new one.
-func Recover[R any](cfg Config, machine StateMachine[R]) error {
+// interrupted, call it again. If the directory has been recovered already, the error has its new ID.
+func Recover[R any](cfg Config, machine StateMachine[R]) (clusterID uint64, err error) {
 	cfg = cfg.withDefaults()
 	s, err := openSurvivor(&cfg)
 	if err != nil {
-		return fmt.Errorf("replica: %w", err)
+		return 0, fmt.Errorf("replica: %w", err)
 	}
-	if err := errors.Join(recoverStorage(&cfg, s, machine), s.close()); err != nil {
-		return fmt.Errorf("replica: recover %s: %w", cfg.Dir, err)
+
+	clusterID = rand.Uint64N(maxRandomClusterID) + 1
+	if err := errors.Join(recoverStorage(&cfg, s, machine, clusterID), s.close()); err != nil {
+		return 0, fmt.Errorf("replica: recover %s: %w", cfg.Dir, err)
 	}
-	return nil
+	return clusterID, nil
 }
+
+// maxRandomClusterID keeps an ID exact in a configuration file whose parser takes all numbers for floating-point ones.
+const maxRandomClusterID = 1 << 53
 
 // openSurvivor is like openStorage, but requires a log.
 func openSurvivor(cfg *Config) (*storage, error) {
@@ -62,19 +69,14 @@ func openSurvivor(cfg *Config) (*storage, error) {
 	return s, nil
 }
 
-func recoverStorage[R any](cfg *Config, s *storage, machine StateMachine[R]) error {
-	oldCluster := s.log.state.Cluster
-	if cfg.Network.ClusterID == oldCluster {
-		return fmt.Errorf("the directory belongs to cluster %d already: open it if it has been recovered, "+
-			"and otherwise choose a new Network.ClusterID", oldCluster)
+func recoverStorage[R any](cfg *Config, s *storage, machine StateMachine[R], clusterID uint64) error {
+	if err := s.checkCluster(cfg); err != nil {
+		return err
 	}
 	if err := replayAll(s, machine); err != nil {
 		return err
 	}
 	if err := s.repair(); err != nil {
-		return err
-	}
-	if err := os.RemoveAll(cfg.nodeDir(cfg.Network.ClusterID)); err != nil {
 		return err
 	}
 
@@ -90,7 +92,7 @@ func recoverStorage[R any](cfg *Config, s *storage, machine StateMachine[R]) err
 		return err
 	}
 
-	s.log.state.Cluster = cfg.Network.ClusterID
+	s.log.state.Cluster = clusterID
 	err = s.save(&raft.Ready{
 		HardState: &raftpb.HardState{Term: meta.Term, Commit: meta.Index},
 		Snapshot:  &raftpb.Snapshot{Metadata: meta, Data: binary.LittleEndian.AppendUint64(nil, id)},
@@ -98,7 +100,7 @@ func recoverStorage[R any](cfg *Config, s *storage, machine StateMachine[R]) err
 	if err != nil {
 		return err
 	}
-	return os.RemoveAll(cfg.nodeDir(oldCluster))
+	return os.RemoveAll(cfg.nodeDir(cfg.Network.ClusterID))
 }
 
 // replayAll restores the snapshot of s to machine, and applies all later commands.

@@ -3,8 +3,10 @@ package replica
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"strings"
 	"testing"
 	"time"
 )
@@ -27,11 +29,17 @@ func TestSurvivorBecomesNewClusterThatShutsOldMembersOut(t *testing.T) {
 			c.Errorf("the survivor's log ends at %d/%d, and that of a member behind it at %d/%d", term, index, otherTerm, otherIndex)
 		}
 
-		wantRefusal(c.T, Recover(c.config(survivor), new(list)), "choose a new Network.ClusterID")
 		c.start(behind)
-		c.template.Network.ClusterID = 2
-		must(c, Recover(c.config(survivor), new(list)))
-		wantRefusal(c.T, Recover(c.config(survivor), new(list)), "cluster 2 already")
+		id, err := Recover(c.config(survivor), new(list))
+		must(c, err)
+		_, err = Recover(c.config(survivor), new(list))
+		wantRefusal(c.T, err, fmt.Sprint("belongs to cluster ", id))
+
+		// A second survivor that is recovered by mistake cannot join the first one.
+		_, err = Recover(c.config(leader), new(list))
+		must(c, err)
+		c.template.Network.ClusterID = id
+		wantRefusal(c.T, c.open(c.config(leader), new(list)), "belongs to cluster")
 
 		c.start(survivor)
 		c.checkMembers(survivor, "["+survivor.String()+"] []")
@@ -51,16 +59,19 @@ func TestInterruptedRecoveryCanBeRepeated(t *testing.T) {
 		c.put(1, 10)
 		c.cutPower(1)
 
-		c.template.Network.ClusterID = 2
+		var id uint64
 		err := errCrash
 		for calls := 0; errors.Is(err, errCrash); calls++ {
 			c.disks[1].FailAfter(calls, errCrash)
-			err = Recover(c.config(1), new(list))
+			id, err = Recover(c.config(1), new(list))
 			c.disks[1].CutPower(0.5)
 		}
 		if err != nil {
-			wantRefusal(c.T, err, "cluster 2 already")
+			_, text, _ := strings.Cut(err.Error(), "belongs to cluster ")
+			_, err = fmt.Sscanf(text, "%d", &id)
+			must(c, err)
 		}
+		c.template.Network.ClusterID = id
 		c.start(1)
 		c.check(1)
 	})
@@ -68,10 +79,11 @@ func TestInterruptedRecoveryCanBeRepeated(t *testing.T) {
 
 func TestRecoveryNeedsLog(t *testing.T) {
 	cfg := *storageConfig(t.TempDir(), nil)
-	wantRefusal(t, Recover(cfg, new(list)), "has no log")
+	_, err := Recover(cfg, new(list))
+	wantRefusal(t, err, "has no log")
 
 	cfg.Dir += "/missing"
-	_, _, err := LogEnd(cfg)
+	_, _, err = LogEnd(cfg)
 	wantError(t, err, fs.ErrNotExist, false)
 	if _, err := os.Stat(cfg.Dir); err == nil {
 		t.Error("LogEnd has created the directory")

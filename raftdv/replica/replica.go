@@ -63,8 +63,8 @@ type Replica[R any] struct {
 	saving  *saving          // nil unless a snapshot is being written
 }
 
-// Open starts a member. It creates cfg.Dir if necessary, and restores the latest snapshot there to machine, which must
-// be empty. It does not wait for the other members.
+// Open starts a member. It restores the latest snapshot in cfg.Dir to machine, which must be empty. It does not wait for
+// the other members. If the directory is new, and not one of [Create], the member waits to be added to a cluster.
 //
 // Open returns an error if a setting is invalid, if the directory is in use, belongs to another member or cluster or
 // is damaged ([ErrDamaged]), or if the member cannot listen. cfg.Network.Listener is closed then.
@@ -95,9 +95,8 @@ func (r *Replica[R]) open() (err error) {
 	}
 	r.storage.fail = r.fail
 
-	if stored := r.storage.log.state.Cluster; stored != r.cfg.Network.ClusterID {
-		return fmt.Errorf("%s belongs to cluster %d, not to cluster %d: correct Network.ClusterID",
-			r.cfg.Dir, stored, r.cfg.Network.ClusterID)
+	if err := r.storage.checkCluster(&r.cfg); err != nil {
+		return err
 	}
 
 	// The snapshot is verified as it is restored. A damaged directory must be left as it is.

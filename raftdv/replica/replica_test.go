@@ -156,11 +156,10 @@ func TestOpenRefusesWrongSettingsAndDirectories(t *testing.T) {
 	})
 }
 
-func TestMembersWithoutBootstrapStartNoCluster(t *testing.T) {
+func TestMembersWithoutCreateStartNoCluster(t *testing.T) {
 	inCluster(t, 1, func(c *cluster) {
-		cfg := c.config(1)
-		cfg.Bootstrap = false
-		must(c, c.open(cfg, new(list)))
+		c.loseDirectory(1)
+		c.start(1)
 		wantError(c.T, c.members[1].Read(c.within(5*time.Second), nil), context.DeadlineExceeded, false)
 	})
 }

@@ -108,7 +108,7 @@ func (r *Replica[R]) explainTimeout(err error) error {
 	}
 	if last, _ := r.storage.LastIndex(); last == 0 {
 		return fmt.Errorf("%w: this member has no log yet: "+
-			"add it to a cluster with the same ClusterID, or set Bootstrap at the first members of a new one", err)
+			"add it to a cluster with the same ClusterID, or begin a new one with Create", err)
 	}
 	return fmt.Errorf("%w: this member knows of no leader: check that it reaches a majority of the voters", err)
 }

@@ -101,6 +101,15 @@ func (s *storage) load(cfg *Config) (err error) {
 	return s.remember(rd)
 }
 
+// checkCluster returns an error if the directory belongs to another cluster than that of cfg.
+func (s *storage) checkCluster(cfg *Config) error {
+	if stored := s.log.state.Cluster; stored != cfg.Network.ClusterID {
+		return fmt.Errorf("%s belongs to cluster %d, not to cluster %d: correct Network.ClusterID, which Recover changes",
+			cfg.Dir, stored, cfg.Network.ClusterID)
+	}
+	return nil
+}
+
 // fitTogether reports whether the entries of rd continue its snapshot, and reach its commit index.
 func fitTogether(rd *raft.Ready) bool {
 	first := rd.Snapshot.GetMetadata().GetIndex()

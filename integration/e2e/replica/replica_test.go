@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -94,7 +95,7 @@ func (r *run) addDisk() fabric.MemberID {
 }
 
 func (r *run) start(id fabric.MemberID) {
-	cfg := replica.Config{ID: id, Bootstrap: id <= r.founders, SnapshotAfter: r.snapshotAfter, Disk: r.disks[id]}
+	cfg := replica.Config{ID: id, SnapshotAfter: r.snapshotAfter, Disk: r.disks[id]}
 	if r.wrap != nil {
 		cfg.Disk = r.wrap(cfg.Disk)
 	}
@@ -107,6 +108,12 @@ func (r *run) start(id fabric.MemberID) {
 	for peer := range r.disks {
 		cfg.Network.Peers[peer] = urlOf(peer)
 	}
+	if _, err := os.Stat(cfg.Dir); err != nil && id <= r.founders {
+		if err := replica.Create(cfg); err != nil {
+			r.Fatal(err)
+		}
+	}
+
 	var err error
 	cfg.Network.Listener, cfg.Network.Dial, err = r.network.Attach(urlOf(id))
 	if err != nil {
