@@ -46,6 +46,10 @@ type Member struct {
 	DataCheck *DataCheck `json:"data_check,omitempty"`
 	// Audit is nil if the audit is disabled.
 	Audit *Audit `json:"audit,omitempty"`
+	// Space is nil unless the member is an etcd member.
+	Space *Space `json:"space,omitempty"`
+	// Twin is nil unless the member is an empty twin.
+	Twin  *Twin  `json:"twin,omitempty"`
 	Peers []Peer `json:"peers"`
 }
 

@@ -47,6 +47,9 @@ type Answer struct {
 	Status  *pb.StatusResponse
 	List    *pb.MemberListResponse
 	Metrics Metrics
+
+	// twin is the state of an empty twin whose answer was discarded with ErrOtherCluster.
+	twin *status.Member
 }
 
 // header returns the header of one of etcd's responses, or nil if there is none.

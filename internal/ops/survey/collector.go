@@ -157,6 +157,9 @@ func (c *Collector) selectCluster(answers []Answer) {
 			const format = "it belongs to cluster %s, and an earlier endpoint to %s: %w"
 			err := fmt.Errorf(format, a.cluster(), c.cluster, ErrOtherCluster)
 			answers[i] = Answer{Endpoint: a.Endpoint, Discovered: a.Discovered, Err: err}
+			if s := a.state(); s != nil && s.Twin != nil {
+				answers[i].twin = s
+			}
 		}
 	}
 }

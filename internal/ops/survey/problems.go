@@ -110,6 +110,8 @@ func (a *Assessment) findProblems() {
 	// A member that is out of contact has one problem, not one for each of its links.
 	inContact := a.membersWhere(func(m *Member) bool { return !m.OutOfContact() })
 
+	a.reportTwins()
+
 	// This comes first, because it explains why such a member has no leader.
 	a.reportDisruptive()
 
