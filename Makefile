@@ -182,9 +182,10 @@ BINDIR  ?= $(PREFIX)/bin
 UNITDIR ?= $(PREFIX)/lib/systemd/system
 DOCDIR  ?= $(PREFIX)/share/doc/raftdv
 
-ALERTS  := integration/grafana/dashboards/alerts.yaml
-UNITS   := integration/deploy/systemd
-DROPINS := etcd-dv.service.d/rdma.conf
+ALERTS   := integration/grafana/dashboards/alerts.yaml
+UNITS    := integration/deploy/systemd
+SERVICES := etcd-dv.service raftdv-backup.service raftdv-backup.timer
+DROPINS  := etcd-dv.service.d/rdma.conf
 
 # install-unit installs the systemd file $1 in the directory $2, with its commands in BINDIR.
 install-unit = sed 's|/usr/local/bin/|$(BINDIR)/|' $(UNITS)/$1 | install -D -m 644 /dev/stdin "$(DESTDIR)$2/$1"
@@ -194,11 +195,11 @@ install: ## Install what make build produced (PREFIX=/usr/local DESTDIR=...)
 	install -D -m 755 -t "$(DESTDIR)$(BINDIR)" $(BIN)/etcd-dv $(BIN)/raftdv $(wildcard $(BIN)/etcd-dv-verbs)
 	install -D -m 644 -t "$(DESTDIR)$(DOCDIR)" LICENSE $(UNITS)/etcd-dv.default $(ALERTS)
 	[ ! -d $(BIN)/THIRD-PARTY ] || cp -R $(BIN)/THIRD-PARTY "$(DESTDIR)$(DOCDIR)/"
-	$(call install-unit,etcd-dv.service,$(UNITDIR))
+	for file in $(SERVICES); do $(call install-unit,$$file,$(UNITDIR)); done
 	for file in $(DROPINS); do $(call install-unit,$$file,$(DOCDIR)); done
 
 uninstall: ## Remove the installed files, but not settings or data
-	rm -f "$(DESTDIR)$(BINDIR)"/{etcd-dv,etcd-dv-verbs,raftdv} "$(DESTDIR)$(UNITDIR)/etcd-dv.service"
+	rm -f "$(DESTDIR)$(BINDIR)"/{etcd-dv,etcd-dv-verbs,raftdv} $(SERVICES:%="$(DESTDIR)$(UNITDIR)/%")
 	rm -rf "$(DESTDIR)$(DOCDIR)"/{LICENSE,THIRD-PARTY,alerts.yaml,etcd-dv.default,etcd-dv.service.d}
 	[ ! -d "$(DESTDIR)$(DOCDIR)" ] || rmdir --ignore-fail-on-non-empty "$(DESTDIR)$(DOCDIR)"
 

@@ -28,6 +28,7 @@ func newRootCmd() *cobra.Command {
 		newTraceCmd(),
 		newElectionsCmd(),
 		newEvidenceCmd(),
+		newBackupCmd(),
 		newScrubCmd(),
 		newDiffCmd(),
 		newOverruleCmd(),

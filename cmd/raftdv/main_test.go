@@ -50,6 +50,8 @@ func TestWrongCommandLineExitsWithUsageCode(t *testing.T) {
 		"status --ok-to-stop=etcd2 --watch":                   "none of the others",
 		"dashboard --listen=nowhere":                          "host:port",
 		"trace --endpoints=a:1,b:2":                           "one member",
+		"backup":                                              "name one file",
+		"backup --keep=-1 .":                                  "negative",
 		"trace --user=root":                                   "no password",
 		"elections sometimes":                                 "sometimes",
 		"scrub --cert=client.crt":                             "used together",

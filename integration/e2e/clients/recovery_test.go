@@ -104,9 +104,11 @@ func TestSurvivingLeaderHasAllAcknowledgedWrites(t *testing.T) {
 			t.Parallel()
 			c, leader, acknowledged := loseMajority(t, voters)
 
-			snapshot, err := fault.SaveSnapshot(c.ctx, c.Cluster, leader)
+			snapshot, err := runBackup(c.backupCommand("--survivor", t.TempDir()))
 			c.check(err)
-			defer snapshot.Remove()
+			if warnings := fmt.Sprint(snapshot.Warnings); strings.Count(warnings, "could not compare") != voters-1 {
+				t.Errorf("the warnings do not name each lost voter: %s", warnings)
+			}
 			if err := verifyRestored(t, snapshot.Path, acknowledged); err != nil {
 				t.Errorf("in its snapshot: %v", err)
 			}
@@ -127,6 +129,9 @@ func TestSnapshotFailsInsteadOfOmittingEarlyAnswers(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "could lack acknowledged writes") {
 		t.Errorf("saving a snapshot returned %v, want a refusal", err)
 	}
+
+	dir := t.TempDir()
+	c.expectNoBackup(c.backupCommand("--survivor", dir), dir, "runs with "+earlyAnswersFlag)
 }
 
 func TestForcedLeaderKeepsWritesThatFollowerHasAnsweredEarly(t *testing.T) {

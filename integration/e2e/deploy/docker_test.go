@@ -65,7 +65,7 @@ func TestComposeRunsClusterOnOneHost(t *testing.T) {
 	wantText(t, m.run(t, "etcd --version"), m.run(t, "etcd-dv --version"))
 	m.run(t, "etcdctl endpoint health --cluster")
 	m.run(t, documented(t, switchingPage, "raftdv doctor"))
-	m.run(t, documented(t, switchingPage, "etcdctl snapshot save"))
+	m.run(t, documented(t, switchingPage, "raftdv backup"))
 	m.run(t, "etcdutl snapshot status before.db")
 
 	leader, followers := roles(t, members)

@@ -68,6 +68,7 @@ func TestStatefulSetSwitchesToStockEtcdAndBack(t *testing.T) {
 	awaitRollout(t, first, image)
 	awaitRoute(t, members, "udp")
 	wantKeys(t, members, "before", "between")
+	checkBackupCronJob(t, first, "before", "between")
 }
 
 // awaitRollout waits until all pods of the StatefulSet are ready, and checks their image.

@@ -127,7 +127,8 @@ func TestUnitRunsClusterBehindFirewall(t *testing.T) {
 
 	// The unit's sandbox permits maintenance.
 	members[0].run(t, "etcdctl defrag")
-	members[0].run(t, documented(t, switchingPage, "etcdctl snapshot save"))
+	members[0].run(t, documented(t, switchingPage, "raftdv backup"))
+	checkBackupTimer(t, n.Hosts[0], "first")
 
 	// systemd restarts a member that has crashed.
 	leader, followers := roles(t, members)

@@ -29,6 +29,8 @@ var pages = []string{
 	"docs/operators/install.md",
 	"docs/operators/switching.md",
 	"docs/operators/maintenance.md",
+	"docs/operators/backup.md",
+	"docs/operators/recovery.md",
 	"docs/operators/network.md",
 	"docs/operators/failover.md",
 	"docs/operators/clients.md",

@@ -69,6 +69,8 @@ func TestInstallAndUninstall(t *testing.T) {
 	}{
 		"default": {[]string{"etcd-dv", "raftdv", "THIRD-PARTY/go/LICENSE"}, nil, "/usr/local/bin", map[string]fs.FileMode{
 			"/usr/local/bin/etcd-dv": 0o755, "/usr/local/bin/raftdv": 0o755, "/usr/local/lib/systemd/system/etcd-dv.service": 0o644,
+			"/usr/local/lib/systemd/system/raftdv-backup.service":     0o644,
+			"/usr/local/lib/systemd/system/raftdv-backup.timer":       0o644,
 			"/usr/local/share/doc/raftdv/LICENSE":                     0o644,
 			"/usr/local/share/doc/raftdv/THIRD-PARTY/go/LICENSE":      0o644,
 			"/usr/local/share/doc/raftdv/alerts.yaml":                 0o644,
@@ -77,11 +79,13 @@ func TestInstallAndUninstall(t *testing.T) {
 		}},
 		"distribution": {[]string{"etcd-dv", "raftdv", "etcd-dv-verbs"}, []string{"PREFIX=/usr", "BINDIR=/usr/sbin"},
 			"/usr/sbin", map[string]fs.FileMode{
-				"/usr/sbin/etcd-dv":                       0o755,
-				"/usr/sbin/etcd-dv-verbs":                 0o755,
-				"/usr/sbin/raftdv":                        0o755,
-				"/usr/lib/systemd/system/etcd-dv.service": 0o644,
-				"/usr/share/doc/raftdv/LICENSE":           0o644, "/usr/share/doc/raftdv/etcd-dv.default": 0o644,
+				"/usr/sbin/etcd-dv":                             0o755,
+				"/usr/sbin/etcd-dv-verbs":                       0o755,
+				"/usr/sbin/raftdv":                              0o755,
+				"/usr/lib/systemd/system/etcd-dv.service":       0o644,
+				"/usr/lib/systemd/system/raftdv-backup.service": 0o644,
+				"/usr/lib/systemd/system/raftdv-backup.timer":   0o644,
+				"/usr/share/doc/raftdv/LICENSE":                 0o644, "/usr/share/doc/raftdv/etcd-dv.default": 0o644,
 				"/usr/share/doc/raftdv/alerts.yaml":                 0o644,
 				"/usr/share/doc/raftdv/etcd-dv.service.d/rdma.conf": 0o644,
 			}},

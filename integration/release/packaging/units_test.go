@@ -36,7 +36,7 @@ func units(t *testing.T, change func(string) string) string {
 	}
 	program := strings.NewReplacer("/usr/local/bin/etcd-dv-verbs", "/bin/true", "/usr/local/bin/etcd-dv", "/bin/true",
 		"/usr/local/bin/raftdv", "/bin/true")
-	for _, name := range []string{"etcd-dv.service", "etcd-dv.service.d/rdma.conf", "raftdv-sidecar.service"} {
+	for _, name := range append([]string{"etcd-dv.service.d/rdma.conf"}, shippedUnits...) {
 		text, err := os.ReadFile(filepath.Join(root, "integration/deploy/systemd", name))
 		if err != nil {
 			t.Fatal(err)
@@ -46,10 +46,12 @@ func units(t *testing.T, change func(string) string) string {
 	return dir
 }
 
+var shippedUnits = []string{"etcd-dv.service", "raftdv-sidecar.service", "raftdv-backup.service", "raftdv-backup.timer"}
+
 func TestSystemdUnitsAreValid(t *testing.T) {
 	needsSystemd(t)
 	dir := units(t, func(text string) string { return text })
-	for _, unit := range []string{"etcd-dv.service", "raftdv-sidecar.service"} {
+	for _, unit := range shippedUnits {
 		if err := VerifyUnit(t.Context(), dir, unit); err != nil {
 			t.Error(err)
 		}

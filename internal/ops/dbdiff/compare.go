@@ -123,6 +123,12 @@ func Compare(paths []string) (*Result, error) {
 	return result, nil
 }
 
+// Describe reads the description of the database at path, without looking for undecodable records.
+func Describe(path string) (f File, err error) {
+	err = view(path, f.readHeader)
+	return f, err
+}
+
 func (r *Result) chooseRevision() {
 	lowest := r.Files[0].Revision
 	highest := lowest

@@ -143,7 +143,7 @@ func CheckUsageErrors(t *testing.T, root *cobra.Command, cases map[string]string
 	var walk func(cmd *cobra.Command, path string)
 	walk = func(cmd *cobra.Command, path string) {
 		check(path+" --unheard-of", "unknown flag")
-		check(path+" unheard-of", "")
+		check(path+" unheard/of", "") // It is not even the name of a file that could be created.
 		for _, sub := range cmd.Commands() {
 			if !sub.Hidden {
 				walk(sub, path+" "+sub.Name())

@@ -1,0 +1,193 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/survey"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+func TestBackupComesFromFirstFollowerThatGivesSoundOne(t *testing.T) {
+	for name, test := range map[string]struct {
+		spoil   func(m2 *fakeMember)
+		warning string // if it is empty, m2 gives the backup
+	}{
+		"healthy":  {spoil: func(*fakeMember) {}},
+		"election": {spoil: func(m *fakeMember) { m.readErrors <- rpctypes.ErrGRPCLeaderChanged }},
+		"cut off":  {func(m *fakeMember) { m.readErrors <- rpctypes.ErrGRPCTimeout }, "no quorum has confirmed"},
+		"corrupt":  {func(m *fakeMember) { m.c.members[0].alarms = []string{"memberID:2  alarm:CORRUPT"} }, "CORRUPT"},
+		"flipped":  {func(m *fakeMember) { m.parts[2][4000] ^= 1 }, "SHA-256"},
+		"short":    {func(m *fakeMember) { m.parts = m.parts[:len(m.parts)-1] }, "SHA-256"},
+		"empty":    {func(m *fakeMember) { m.parts = nil }, "SHA-256"},
+		"stale":    {func(m *fakeMember) { m.setRevision(revision - 1); m.applied = revision }, "ends at revision 99"},
+		"dying": {func(m *fakeMember) {
+			m.parts = slices.Repeat(m.parts, 2) // The next member's file is shorter.
+			m.streamErr = rpctypes.ErrGRPCStopped
+		}, "server stopped"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newFakeCluster(t)
+			test.spoil(c.members[1])
+			want := c.members[1]
+			if test.warning != "" {
+				want = c.members[2]
+			}
+
+			r, err := c.save(t.Context(), Options{}, 1)
+			must(t, err)
+			if r.Member != fabric.MemberID(want.id) || r.Revision != revision || r.Cluster != "c1" {
+				t.Errorf("got %+v, want a backup of member %d", r, want.id)
+			}
+			wantText(t, r.Warnings, test.warning)
+
+			content, err := os.ReadFile(r.Path)
+			must(t, err)
+			info, _ := os.Stat(r.Path)
+			if !bytes.Equal(content, bytes.Join(want.parts, nil)) || info.Size() != r.Size || info.Mode() != 0o600 {
+				t.Errorf("the file has the mode %v and %d bytes, or they are not the snapshot", info.Mode(), len(content))
+			}
+			c.wantFiles("backup.db")
+		})
+	}
+}
+
+func TestGivenFollowerIsPreferredAndLeaderIsLastResort(t *testing.T) {
+	c := newFakeCluster(t)
+	r, err := c.save(t.Context(), Options{}, 3)
+	must(t, err)
+	wantText(t, r.Name, "m3")
+
+	c.members[1].readErrors <- rpctypes.ErrGRPCTimeout
+	c.members[2].readErrors <- rpctypes.ErrGRPCTimeout
+	r, err = c.save(t.Context(), Options{}, 3)
+	must(t, err)
+	wantText(t, r.Name, "m1")
+}
+
+func TestOtherClusterFailsBackupOnlyAtGivenEndpoint(t *testing.T) {
+	c := newFakeCluster(t)
+	c.members[1].cluster++
+
+	if _, err := c.save(t.Context(), Options{}, 1, 2); !errors.Is(err, survey.ErrOtherCluster) {
+		t.Errorf("with endpoints of two clusters, the error is %v", err)
+	}
+	c.wantFiles()
+
+	r, err := c.save(t.Context(), Options{}, 1)
+	must(t, err)
+	wantText(t, r.Name, "m3")
+}
+
+func TestWithoutQuorumOnlyBestSurvivorIsSaved(t *testing.T) {
+	c := newFakeCluster(t)
+	c.members[2].setRevision(revision + 1)
+	c.members[0].alarms = []string{"memberID:1 alarm:CORRUPT"}
+	for _, m := range c.members {
+		m.readErrors <- rpctypes.ErrGRPCTimeout
+	}
+	_, err := c.save(t.Context(), Options{}, 2)
+	wantText(t, err, "pass --survivor")
+	c.wantFiles()
+
+	r, err := c.save(t.Context(), Options{Survivor: true}, 2)
+	must(t, err)
+	wantText(t, r.Name, "m3")
+	wantText(t, r.Warnings, "may lack acknowledged writes")
+	wantText(t, r.Warnings, "could not compare or save m1")
+}
+
+func TestSurvivorThatLacksMoreDoesNotStandIn(t *testing.T) {
+	c := newFakeCluster(t)
+	c.members[2].setRevision(revision + 1)
+	c.members[2].streamErr = rpctypes.ErrGRPCStopped
+
+	_, err := c.save(t.Context(), Options{Survivor: true}, 2)
+	wantText(t, err, "would lack more writes")
+	c.wantFiles()
+}
+
+// jobOn returns a job for two running members, the first of which has the given state.
+func jobOn(state *status.Member) *job {
+	members := []*survey.Member{{State: state, Works: true}, {Works: true}}
+	members[0].Member = 1
+	members[1].Member = 2
+	return &job{client: new(adminclient.Client), cluster: &survey.Assessment{Members: members}}
+}
+
+func TestFindingOfPeerRulesMemberOut(t *testing.T) {
+	for _, fault := range []status.DataCheckFault{status.DataDamaged, status.DataDiverged, status.DataUnfit, status.DataDisputed} {
+		j := jobOn(&status.Member{DataCheck: &status.DataCheck{Findings: []status.DataCheckFinding{{Member: 2, Fault: fault}}}})
+		reporter, named := j.cluster.Members[0], j.cluster.Members[1]
+
+		// If no majority decides, either member may be right, and a backup is better than none.
+		if err := j.damageOf(named); (err == nil) != (fault == status.DataDisputed) {
+			t.Errorf("the damage of a member that is %s is %v", fault, err)
+		}
+		if j.damageOf(reporter) != nil || j.cost(reporter) >= j.cost(named) {
+			t.Errorf("the reporter of a member that is %s is not preferred", fault)
+		}
+	}
+}
+
+func TestInterruptionLeavesEarlierFileAndNoOther(t *testing.T) {
+	c := newFakeCluster(t)
+	path := filepath.Join(c.dir, "backup.db")
+	must(t, os.WriteFile(path, []byte("earlier"), 0o600))
+
+	ctx, cancel := context.WithCancel(t.Context())
+	_, err := c.save(ctx, Options{Progress: func(string, uint64, uint64) { cancel() }}, 1)
+	if content, _ := os.ReadFile(path); !errors.Is(err, context.Canceled) || string(content) != "earlier" {
+		t.Errorf("the error is %v, and the file has %d bytes", err, len(content))
+	}
+	c.wantFiles("backup.db")
+}
+
+func TestUnsuitableDestinationIsRefused(t *testing.T) {
+	c := newFakeCluster(t)
+	link := filepath.Join(c.dir, "link")
+	must(t, os.Symlink(os.DevNull, link))
+
+	for text, opts := range map[string]Options{
+		"not a regular file":        {Path: link},
+		"does not exist":            {Path: c.dir + "/missing/"},
+		"--keep needs a directory,": {Keep: 1},
+	} {
+		_, err := c.save(t.Context(), opts, 1)
+		wantText(t, err, text)
+	}
+	c.wantFiles("link")
+}
+
+func TestKeepRemovesOnlyOldBackupsOfSameCluster(t *testing.T) {
+	c := newFakeCluster(t)
+	nameAt := func(cluster string, years int) string {
+		return namePrefix(cluster) + time.Now().AddDate(years, 0, 0).Format(nameLayout)
+	}
+	kept := []string{"backup.db", "etcd-c1-mine.db", nameAt("c2", -3), nameAt("c1", +2)}
+	for _, name := range append([]string{nameAt("c1", -1), nameAt("c1", +1)}, kept...) {
+		must(t, os.WriteFile(filepath.Join(c.dir, name), nil, 0o600))
+	}
+
+	r, err := c.save(t.Context(), Options{Path: c.dir, Keep: 2}, 1)
+	must(t, err)
+	kept = append(kept, filepath.Base(r.Path))
+	c.wantFiles(kept...)
+
+	for _, m := range c.members {
+		m.readErrors <- rpctypes.ErrGRPCTimeout
+	}
+	_, err = c.save(t.Context(), Options{Path: c.dir, Keep: 1}, 1)
+	wantText(t, err, "no member has given a backup")
+	c.wantFiles(kept...)
+}
