@@ -27,6 +27,8 @@ func (t *Transport) startMetrics() error {
 		Disks:       t.rollbacks.stats,
 		DataCheck:   t.dataCheck.describe,
 		Audit:       t.audit.Status,
+		Space:       t.cfg.Space,
+		Twin:        t.cfg.Twin,
 	})
 	t.metrics = m
 

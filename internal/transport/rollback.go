@@ -157,7 +157,12 @@ func (rb *rollbackTracker) stats() (all []metrics.Disk) {
 	rb.driver.inspect(func(*engine.Engine) { states = rb.states() })
 
 	for _, r := range states {
-		d := metrics.Disk{Member: r.Member, Rollbacks: r.Count, Unrecovered: r.Count > 0 && !r.Recovered}
+		d := metrics.Disk{
+			Member:      r.Member,
+			Rollbacks:   r.Count,
+			Unrecovered: r.Count > 0 && !r.Recovered,
+			WaitsFor:    r.WaitsFor,
+		}
 		if r.Previous.LastIndex > r.Current.LastIndex {
 			d.Lost = r.Previous.LastIndex - r.Current.LastIndex
 		}

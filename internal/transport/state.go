@@ -25,6 +25,12 @@ func (t *Transport) State() status.Member {
 	s.Started = t.started
 	s.RequireFabric = t.cfg.RequireFabric
 	s.ClusterFeatures = describeFeatures(t.clusterFeatures())
+	if t.cfg.Space != nil {
+		s.Space = t.cfg.Space()
+	}
+	if t.cfg.Twin != nil {
+		s.Twin = t.cfg.Twin()
+	}
 
 	peers := t.peers.all()
 	routes := make([]reach.Status, len(peers))

@@ -53,6 +53,13 @@ var formatChanges = []driverBug{
 		test: "TestReleasedFindingsStayReadable",
 	},
 	{
+		name: "dv-founded renames a key",
+		file: "internal/etcd/twin/record.go",
+		old:  `json:"former,`,
+		new:  `json:"dialed_by,`,
+		test: "TestReleasedRecordStaysReadable",
+	},
+	{
 		name: "dv-unverified is never empty",
 		file: "internal/etcd/datacheck/start.go",
 		old:  "[]byte(reason)",

@@ -31,7 +31,7 @@ func peerServer(stock *rafthttp.Transport, cfg *transport.Config) (*network.Serv
 		Client:    client,
 		LocalHost: info.LocalAddr,
 		ClientTLS: info.ClientConfig,
-		ServerTLS: func() (*tls.Config, error) { return serverTLS(info) },
+		ServerTLS: func() (*tls.Config, error) { return ServerTLS(info) },
 		Header: http.Header{
 			serverVersionHeader:  {version.Version},
 			clusterVersionHeader: {version.MinClusterVersion},
@@ -48,7 +48,8 @@ func peerServer(stock *rafthttp.Transport, cfg *transport.Config) (*network.Serv
 	return s, nil
 }
 
-func serverTLS(info etcdtransport.TLSInfo) (*tls.Config, error) {
+// ServerTLS returns the configuration with which etcd accepts connections, including its check of revocations.
+func ServerTLS(info etcdtransport.TLSInfo) (*tls.Config, error) {
 	cfg, err := info.ServerConfig()
 	if err != nil {
 		return nil, err

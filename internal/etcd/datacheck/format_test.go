@@ -43,7 +43,7 @@ func TestReleasedFindingsStayReadable(t *testing.T) {
 func TestReleasedMarkersKeepTheirMeaning(t *testing.T) {
 	for name, diverged := range map[string]bool{"dv-unverified.restored": false, "dv-unverified.diverged": true} {
 		v := new(startingMember).verifier(filepath.Join("testdata", name), false, 0)
-		if !v.suspect.Load() || v.divergedBefore != diverged {
+		if !v.suspect.Load() || (v.divergedBefore != "") != diverged {
 			t.Errorf("%s: suspect is %v, and divergedBefore is %v", name, v.suspect.Load(), v.divergedBefore)
 		}
 

@@ -33,6 +33,9 @@ const (
 	minHashPause = 250 * time.Millisecond
 	maxHashPause = 5 * time.Minute
 
+	// currentRevision asks HashKV for the peer's own revision.
+	currentRevision = 0
+
 	// downgradePath is the only endpoint of etcd's peer API that makes a linearizable read.
 	downgradePath = "/downgrade/enabled"
 )
@@ -127,7 +130,6 @@ func (v *verifier) hasDataOf(ctx context.Context, peer, source fabric.MemberID) 
 	ctx, cancel := context.WithTimeout(ctx, hashTimeout)
 	defer cancel()
 
-	const currentRevision = 0
 	want, err := v.peerHash(ctx, source, currentRevision)
 	if err != nil || !v.catchUp(ctx, peer) {
 		return false

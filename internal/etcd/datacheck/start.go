@@ -40,7 +40,7 @@ type StartConfig struct {
 	SuspectFile string
 	// Diverged is called if this member was restored or rolled back, and a majority of the voters agrees
 	// on other data. It must stop the member.
-	Diverged func()
+	Diverged func(Divergence)
 }
 
 // A verifier applies the rules of package core/datacheck to a member that starts.
@@ -49,8 +49,10 @@ type verifier struct {
 	// replayTo is the index up to which the member must replay its log, or zero if its database already
 	// contained all committed entries.
 	replayTo uint64
-	// divergedBefore is true if an earlier process exited because the database had diverged.
-	divergedBefore bool
+	// restoredRevision is the revision of a suspect database when it was opened, and otherwise zero.
+	restoredRevision int64
+	// divergedBefore is empty unless an earlier process exited because the database had diverged.
+	divergedBefore Divergence
 	suspect        atomic.Bool
 	began          time.Time
 
@@ -78,10 +80,12 @@ func newVerifier(cfg Config, restored bool, replayTo uint64) *verifier {
 		seenAt:   map[fabric.MemberID]time.Time{},
 	}
 
-	info, err := os.Stat(cfg.Start.SuspectFile)
-	marked := err == nil
-	v.divergedBefore = marked && info.Size() > 0
-	v.suspect.Store(marked || restored)
+	marker, err := os.ReadFile(cfg.Start.SuspectFile)
+	v.divergedBefore = Divergence(marker)
+	if marked := err == nil; marked || restored {
+		v.suspect.Store(true)
+		v.restoredRevision = cfg.Server.DVRevision()
+	}
 	return v
 }
 
@@ -122,7 +126,7 @@ func (v *verifier) run(ctx context.Context) {
 		v.accept()
 		return
 	}
-	if v.suspect.Load() && !v.divergedBefore {
+	if v.suspect.Load() && v.divergedBefore == "" {
 		v.cfg.Logger.Info("the database was restored from a backup, and will be compared with those of the peers")
 		v.markSuspect("")
 	}
@@ -143,8 +147,9 @@ func (v *verifier) verify(ctx context.Context) {
 	for interval := startInterval; !chans.IsClosed(v.verified); {
 		if exit := v.round(ctx); exit {
 			// The marker is saved first, because Diverged ends the process.
-			v.markSuspect("a majority of the voters agrees on other data")
-			v.cfg.Start.Diverged()
+			why := v.explainDivergence(ctx)
+			v.markSuspect(why)
+			v.cfg.Start.Diverged(why)
 			return
 		}
 
@@ -242,7 +247,7 @@ func (v *verifier) hashDifferingPeers(ctx context.Context) bool {
 	return len(peers) > 0
 }
 
-func (v *verifier) markSuspect(reason string) {
+func (v *verifier) markSuspect(reason Divergence) {
 	if err := durable.Write(v.cfg.Start.SuspectFile, []byte(reason)); err != nil {
 		v.cfg.Logger.Warn("failed to write the marker file for an unverified database; "+
 			"a restart may skip the verification", zap.Error(err))

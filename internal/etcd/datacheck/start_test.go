@@ -57,7 +57,7 @@ func (s *startingMember) verifier(marker string, restored bool, replayTo uint64)
 	s.peers = []datacheck.Peer{{ID: 2, Voter: true}, {ID: 3, Voter: true}}
 
 	cfg := Config{Logger: zap.NewNop(), Server: s, Store: &fakeDatabase{}, Transport: s}
-	cfg.Start = &StartConfig{SuspectFile: marker, Diverged: func() { s.exited = true }}
+	cfg.Start = &StartConfig{SuspectFile: marker, Diverged: func(Divergence) { s.exited = true }}
 	return newVerifier(cfg, restored, replayTo)
 }
 

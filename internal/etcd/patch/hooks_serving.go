@@ -146,6 +146,15 @@ var servingHooks = []hook{
 		edit:    insertAfter{call: "etcdhttp.HandleHealth", stmt: "e.Server.DVMember().HandleDebug(mux)"},
 	},
 	{
+		name: "listeners",
+		purpose: "A member that lacks a leader after a disk rollback serves /metrics and /debug/dv before it is ready. " +
+			"It learns whether its peer listeners admit anonymous callers, whose requests prove no empty twin.",
+		flag: modeOff,
+		pkg:  "embed",
+		in:   "Etcd.serveClients",
+		edit: insertAfter{call: "etcdhttp.HandleHealth", stmt: "e.dvDescribeListeners(mux)"},
+	},
+	{
 		name:    "serving-handler",
 		purpose: "The metrics listeners also serve /dv/serving.",
 		flag:    modeOff,

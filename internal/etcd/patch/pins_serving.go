@@ -47,6 +47,14 @@ var servingPins = []pin{
 			"ServerOptions repeats the HTTP server's limits, and replaces the gRPC server's credentials.",
 	},
 	{
+		hooks: "listeners",
+		pkg:   "embed",
+		decls: "Etcd.serveClients serveCtx.serve",
+		ours:  "internal/etcd/patch/_overlay/embed/dv_listeners.go",
+		reason: "Nothing accepts a client's connection before the server is ready. The hook repeats which listeners " +
+			"serve HTTP, and with which TLS settings and access control.",
+	},
+	{
 		hooks:  "shared-port",
 		pkg:    "embed",
 		decls:  "stopServers",

@@ -3,6 +3,14 @@ package patch
 // storagePins cover snapshots, the key index, lagging watchers and the WAL.
 var storagePins = []pin{
 	{
+		hooks: "transport",
+		pkg:   "storage/wal",
+		decls: "filePipeline.alloc filePipeline.run",
+		ours:  "internal/etcd/space/meter.go",
+		reason: "The next segment is allocated ahead as 0.tmp or 1.tmp, and is removed at a shutdown. A failed " +
+			"allocation is not repeated.",
+	},
+	{
 		hooks: "apply-snapshot transport",
 		pkg:   "etcdserver",
 		decls: "EtcdServer.applySnapshot",

@@ -1,6 +1,9 @@
 package metrics
 
-import "github.com/raftdv/dv/fabric"
+import (
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/status"
+)
 
 var (
 	diskFamilies catalog
@@ -14,6 +17,16 @@ var (
 	descDiskUnrecovered = diskFamilies.gauge("disk_unrecovered",
 		"1 until the member has caught up after a disk rollback.",
 		"member")
+	descDiskWaitsFor = diskFamilies.gauge("disk_waits_for",
+		"1 for each voter on whose log this member's vote depends after a disk rollback. Absent for the others.",
+		"name", "peer", "peer_name")
+	descDiskFree = diskFamilies.gauge("disk_free_bytes",
+		"Free space for an etcd member's database (data) and for its WAL (wal). Absent while it is unknown.",
+		"directory")
+	descWALReserved = diskFamilies.gauge("disk_wal_reserved_bytes",
+		"Space that an etcd member has allocated for its next WAL segment, and releases when it stops.")
+	descEmptyTwin = diskFamilies.gauge("empty_twin",
+		"1 while an etcd member that has founded a cluster without data is dialed by its former peers.")
 )
 
 // Disk holds the disk rollback metrics of one member, which may be the local member.
@@ -22,13 +35,38 @@ type Disk struct {
 	Rollbacks   uint64
 	Lost        uint64 // entries lost in the last rollback
 	Unrecovered bool
+	WaitsFor    []fabric.MemberID // set only for the local member
 }
 
-func (m *Transport) collectDisks(e emitter) {
+func (m *Transport) collectDisks(e emitter, h *status.Health) {
 	for _, d := range m.cfg.Disks() {
 		label := d.Member.String()
 		e.count(descDiskRollbacks, d.Rollbacks, label)
 		e.count(descDiskLost, d.Lost, label)
 		e.flag(descDiskUnrecovered, d.Unrecovered, label)
+
+		for _, peer := range d.WaitsFor {
+			e.flag(descDiskWaitsFor, true, nameOf(h, d.Member), peer.String(), nameOf(h, peer))
+		}
+	}
+}
+
+func (m *Transport) collectSpace(e emitter) {
+	if m.cfg.Space == nil {
+		return
+	}
+
+	s := m.cfg.Space()
+	e.count(descWALReserved, s.WALReserved)
+	for directory, free := range map[string]*uint64{"data": s.DataFree, "wal": s.WALFree} {
+		if free != nil {
+			e.count(descDiskFree, *free, directory)
+		}
+	}
+}
+
+func (m *Transport) collectTwin(e emitter) {
+	if m.cfg.Twin != nil {
+		e.flag(descEmptyTwin, m.cfg.Twin() != nil)
 	}
 }

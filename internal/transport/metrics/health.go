@@ -47,8 +47,7 @@ var (
 
 const millisPerSecond = 1000
 
-func (m *Transport) collectHealth(e emitter) {
-	h := m.cfg.Health()
+func collectHealth(e emitter, h *status.Health) {
 	if h == nil || len(h.Members) == 0 {
 		return
 	}
@@ -61,10 +60,21 @@ func (m *Transport) collectHealth(e emitter) {
 	}
 
 	for _, member := range h.Members {
-		// A member chooses its own name, and a label that is not UTF-8 would cause a panic.
-		name := strings.ToValidUTF8(member.Label(), "?")
-		collectMemberHealth(e.with(member.Member.String(), name), &member)
+		collectMemberHealth(e.with(member.Member.String(), nameOf(h, member.Member)), &member)
 	}
+}
+
+// nameOf returns the name of a member as the value of a label, or its ID if it has none. h may be nil.
+func nameOf(h *status.Health, id fabric.MemberID) string {
+	if h != nil {
+		for _, m := range h.Members {
+			if m.Member == id {
+				// A member chooses its own name, and a label that is not UTF-8 would cause a panic.
+				return strings.ToValidUTF8(m.Label(), "?")
+			}
+		}
+	}
+	return id.String()
 }
 
 // toleratedFailures returns false if this member cannot know whether some voter or link works.

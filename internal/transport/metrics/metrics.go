@@ -34,6 +34,10 @@ type Config struct {
 	Disks     func() []Disk
 	DataCheck func() (_ *status.DataCheck, members []fabric.MemberID)
 	Audit     func() (_ *status.Audit, members []fabric.MemberID)
+
+	// These sources are nil unless the member is an etcd member.
+	Space func() *status.Space
+	Twin  func() *status.Twin
 }
 
 // Transport holds the metrics of one transport. The per-peer counters are plain atomics that are read
@@ -140,11 +144,14 @@ func (m *Transport) Collect(ch chan<- prometheus.Metric) {
 	m.rtt.Collect(ch)
 
 	e := emitter{ch: ch, descs: m.descs}
-	m.collectHealth(e)
+	health := m.cfg.Health()
+	collectHealth(e, health)
 	m.collectElections(e)
 	m.collectPlacement(e)
 	m.collectOrder(e)
-	m.collectDisks(e)
+	m.collectDisks(e, health)
+	m.collectSpace(e)
+	m.collectTwin(e)
 	m.collectDataCheck(e)
 	m.collectAudit(e)
 	for _, p := range m.currentPeers() {

@@ -60,12 +60,20 @@ func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 	}
 }
 
-func TestDiskRollbackMetricsAreExported(t *testing.T) {
+func TestDiskMetricsAreExported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	disks := func() []Disk {
-		return []Disk{{Member: 1}, {Member: 2, Rollbacks: 3, Lost: 101, Unrecovered: true}}
+		return []Disk{{Member: 1, WaitsFor: []fabric.MemberID{3}}, {Member: 2, Rollbacks: 3, Lost: 101, Unrecovered: true}}
 	}
-	m, err := newWithSources(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Disks: disks})
+	m, err := newWithSources(Config{
+		Registry: reg,
+		Local:    1,
+		Links:    func(func(string, fabric.StatsReporter)) {},
+		Disks:    disks,
+		Health:   func() *status.Health { return &status.Health{Members: []status.MemberHealth{{Member: 3, Name: "m3"}}} },
+		Space:    func() *status.Space { return &status.Space{WALFree: new(uint64(0))} },
+		Twin:     func() *status.Twin { return new(status.Twin) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,9 +84,15 @@ func TestDiskRollbackMetricsAreExported(t *testing.T) {
 		`raftdv_disk_lost_entries{local="1",member="2"} 101`,
 		`raftdv_disk_unrecovered{local="1",member="1"} 0`,
 		`raftdv_disk_unrecovered{local="1",member="2"} 1`,
+		`raftdv_disk_waits_for{local="1",name="1",peer="3",peer_name="m3"} 1`,
+		`raftdv_disk_free_bytes{directory="wal",local="1"} 0`,
+		`raftdv_empty_twin{local="1"} 1`,
 	} {
 		if !strings.Contains(text, want+"\n") {
 			t.Errorf("%s is missing", want)
 		}
+	}
+	if strings.Contains(text, `directory="data"`) {
+		t.Error("unknown space is exported")
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/internal/etcd/peek"
 	"github.com/raftdv/dv/internal/etcd/proposal"
+	"github.com/raftdv/dv/internal/etcd/space"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -26,8 +27,8 @@ const (
 	evidenceDir = "dv-evidence"
 )
 
-// transportConfig returns the whole configuration of the member's transport. The data check and the supervisor must
-// exist.
+// transportConfig returns the whole configuration of the member's transport. The data check, the supervisor and the
+// detector of twins must exist.
 func (m *Member) transportConfig() transport.Config {
 	s := m.settings
 	o := s.Engine
@@ -77,6 +78,9 @@ func (m *Member) transportConfig() transport.Config {
 		Log:             m.server.DVLog(),
 		LogPosition:     m.server.DVLogPosition,
 		IgnoreRollbacks: !o.RollbackDetection,
+
+		Space: space.NewMeter(m.cfg.SnapDir(), m.cfg.WALDir()).Read,
+		Twin:  m.twin.Twin,
 
 		Registerer: prometheus.DefaultRegisterer,
 	}

@@ -34,7 +34,7 @@ func TestFilesHaveTheirDocumentedNames(t *testing.T) {
 
 	for _, name := range []string{
 		incarnationFile, viewFile, peersFile, windowFile, evidenceDir + "/addresses.json",
-		revisionsFile, unverifiedFile, findingsFile, forcedFile,
+		revisionsFile, unverifiedFile, findingsFile, forcedFile, foundedFile,
 	} {
 		if !bytes.Contains(page, []byte("`"+name+"`")) {
 			t.Errorf("the table of stored formats lacks %s", name)

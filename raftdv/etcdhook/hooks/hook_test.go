@@ -176,14 +176,16 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	s := allSettings
 	s.PlaceLeader()
 	got := newMember(t, s, config.ServerConfig{DataDir: "d", PreVote: true, TickMs: 100, ElectionTicks: 15}).transport.Config
-	if got.Members == nil || got.Health == nil || got.CheckProposal == nil {
-		t.Error("Config.Members, Health or CheckProposal is nil")
+	if got.Members == nil || got.Health == nil || got.CheckProposal == nil || got.Space == nil || got.Twin == nil {
+		t.Error("Config.Members, Health, CheckProposal, Space or Twin is nil")
 	}
 	got.Members = nil // functions cannot be compared
 	if got.Health.Transfers || !got.Health.Refuses {
 		t.Errorf("Config.Health is %+v", got.Health)
 	}
 	got.Health = nil
+	got.Space = nil
+	got.Twin = nil
 	got.CheckProposal = nil
 	got.Abandoned = nil
 	got.MayCommitEarly = nil

@@ -29,6 +29,7 @@ import (
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/etcd/retry"
 	"github.com/raftdv/dv/internal/etcd/revstore"
+	"github.com/raftdv/dv/internal/etcd/twin"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -57,6 +58,7 @@ type Server interface {
 	AuthStore() auth.AuthStore
 	AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error)
 	GoAttach(func())
+	ReadyNotify() <-chan struct{}
 	StoppingNotify() <-chan struct{}
 
 	// The patch adds these methods. They are documented in internal/etcd/patch/_overlay/etcdserver.
@@ -88,6 +90,7 @@ type Member struct {
 	transport  *compat.Transport
 	admin      *admin.Server // shared by all client listeners
 	supervisor *health.Supervisor
+	twin       *twin.Detector
 	drain      *redirect.Drain // nil unless draining is on
 
 	// These fields are nil if the data check is off.
@@ -123,6 +126,7 @@ func (m *Member) init(server Server, s process.Settings, stock *rafthttp.Transpo
 	m.admin = admin.NewServer(m.transport)
 	m.createDataCheck()
 	m.createSupervisor()
+	m.createTwinDetector(stock.ClusterID, lastIndex)
 	*m.transport = *compat.New(stock, m.transportConfig())
 
 	// The lessor was wrapped earlier, because etcd's store needs it before there is a transport.

@@ -42,13 +42,15 @@ func (m *Member) StreamInterceptor(stock grpc.StreamServerInterceptor) grpc.Stre
 	return gate.Intercept(stock)
 }
 
-// HandlePeerRequests makes h, the handler of the peer listeners, also serve the HTTP requests that
-// arrive over the transport.
-func (m *Member) HandlePeerRequests(h http.Handler) {
+// HandlePeerRequests makes h, etcd's handler for peers, also serve the HTTP requests that arrive over the
+// transport. It returns the handler for the peer listeners.
+func (m *Member) HandlePeerRequests(h http.Handler) http.Handler {
+	listeners := m.twin.Handler(h)
 	if m.inheritance != nil {
 		h = m.inheritance.Handler(h)
 	}
 	m.transport.HandleRequests(h)
+	return listeners
 }
 
 // WaitLeader returns the leader of s as soon as one is elected. wait is etcd's own implementation,

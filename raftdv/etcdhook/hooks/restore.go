@@ -47,11 +47,11 @@ func FinishRestore(cfg config.ServerConfig, state *raftpb.HardState, wal WAL) {
 	}
 }
 
-// discardPositions durably removes all that refers to terms, indexes and configurations from a member directory. The
-// revision index does not, and checks by itself whether it describes the database's history.
+// discardPositions durably removes all that refers to terms, indexes, configurations and the founding from a member
+// directory. The revision index does not, and checks by itself whether it describes the database's history.
 func discardPositions(dir string) error {
 	var errs []error
-	for _, name := range []string{peersFile, viewFile, windowFile} {
+	for _, name := range []string{peersFile, viewFile, windowFile, foundedFile} {
 		if err := durable.Remove(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}

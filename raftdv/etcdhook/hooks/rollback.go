@@ -36,12 +36,19 @@ func (m *Member) exitRolledBack(err error) {
 		"then stop the leader, and start this member again. If this member was rolled back, " + rejoinAdvice)
 }
 
-func (m *Member) exitDiverged() {
-	m.exit("this member's database does not belong to the cluster's log: " +
-		"it was restored or rolled back, and a majority of the voters agrees on other data" +
-		". To repair it, " + rejoinAdvice +
-		". To restore the whole cluster, stop all members, save their data directories, " +
-		"and restore each from the same snapshot")
+func (m *Member) exitDiverged(why datacheck.Divergence) {
+	const (
+		fault      = "this member's database does not belong to the cluster's log: "
+		restoreAll = "stop all members, save their data directories, and restore each from the same snapshot"
+	)
+	if why == datacheck.RestoredAlone {
+		m.exit(fault + "only this member was restored from the snapshot, and a majority of the voters has started empty" +
+			". They serve an empty store, so do not replace this member. Instead, " + restoreAll)
+		return
+	}
+
+	m.exit(fault + "it was restored or rolled back, and a majority of the voters agrees on other data" +
+		". If their data is right, " + rejoinAdvice + ". To restore the whole cluster, " + restoreAll)
 }
 
 func (m *Member) reportDuplicate(url string) {

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/server/v3/config"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
+	"github.com/raftdv/dv/internal/etcd/datacheck"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
@@ -18,7 +19,7 @@ import (
 func TestReportsDoNotReadTheServersConfiguration(t *testing.T) {
 	for name, report := range map[string]func(*Member){
 		"duplicate": func(m *Member) { m.reportDuplicate("http://127.0.0.1:1") },
-		"exit":      (*Member).exitDiverged,
+		"exit":      func(m *Member) { m.exitDiverged(datacheck.Outvoted) },
 	} {
 		core, logs := observer.New(zap.WarnLevel)
 		logger := zap.New(core, zap.WithFatalHook(zapcore.WriteThenGoexit))

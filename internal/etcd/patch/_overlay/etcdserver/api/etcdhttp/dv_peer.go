@@ -16,7 +16,5 @@ type dvPeers struct{ server etcdserver.ServerPeerV2 }
 func (p dvPeers) newHandler(
 	lg *zap.Logger, s etcdserver.Server, raft, lease, hashKV, downgrade http.Handler,
 ) http.Handler {
-	h := newPeerHandler(lg, s, raft, lease, hashKV, downgrade)
-	p.server.DVMember().HandlePeerRequests(h)
-	return h
+	return p.server.DVMember().HandlePeerRequests(newPeerHandler(lg, s, raft, lease, hashKV, downgrade))
 }
