@@ -297,7 +297,7 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, WithHint(err)
+		return nil, c.diagnose(ctx, u, err)
 	}
 	defer resp.Body.Close()
 

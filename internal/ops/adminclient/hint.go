@@ -34,6 +34,10 @@ func needsTLS(err error) error {
 	return &TLSError{Cause: "the members require TLS", Remedy: useHTTPS, Err: err}
 }
 
+func lacksTLS(err error) error {
+	return &TLSError{Cause: "the members do not use TLS", Remedy: useHTTP, Err: err}
+}
+
 // WithHint appends a suggested fix to err if err is a common connection or TLS error.
 func WithHint(err error) error {
 	urlErr := &url.Error{}
@@ -64,6 +68,10 @@ func WithHint(err error) error {
 
 // explainTLS returns a *TLSError if only the TLS settings can have caused err, and otherwise nil.
 func explainTLS(err error) error {
+	if err == nil {
+		return nil
+	}
+
 	// Several of these errors can be recognized only by their text.
 	has := func(text string) bool { return strings.Contains(err.Error(), text) }
 	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
@@ -73,20 +81,25 @@ func explainTLS(err error) error {
 	case has("malformed HTTP response"):
 		return needsTLS(fmt.Errorf("%w: the endpoint requires TLS", err))
 	case has("HTTP response to HTTPS client"):
-		e.Cause = "the members do not use TLS"
-		e.Err = fmt.Errorf("%w: the endpoint does not use TLS", err)
-		e.Remedy = useHTTP
+		return lacksTLS(fmt.Errorf("%w: the endpoint does not use TLS", err))
 	case has("unknown authority"):
 		e.Cause = "the members' certificates are from an unknown CA"
 		e.Remedy = "pass the members' CA bundle with --cacert"
 	case unverified:
 		e.Cause = "the members' certificates are not valid here"
 		e.Remedy = "use a host that the member's certificate names, and check that it has not expired"
-	case has("certificate required"), has("bad certificate"), has("unknown certificate authority"),
-		has("expired certificate"):
-		e.Cause = "the members do not accept the client's certificate"
-		e.Err = fmt.Errorf("%w: the member requires a trusted client certificate", err)
+	case has("certificate required"):
+		e.Cause = "the members require a client certificate"
 		e.Remedy = "pass --cert and --key"
+	case has("unknown certificate authority"):
+		e.Cause = "the client's certificate is from a CA that the members do not trust"
+		e.Remedy = "use a --cert from a CA in the members' --trusted-ca-file"
+	case has("expired certificate"):
+		e.Cause = "the client's certificate has expired or is not valid yet"
+		e.Remedy = "renew the file of --cert, or correct the members' clocks"
+	case has("bad certificate"):
+		e.Cause = "the members do not accept the client's certificate"
+		e.Remedy = "pass --cert and --key, with a certificate that is meant for clients and has not been revoked"
 	default:
 		return nil
 	}
