@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"time"
 
@@ -54,7 +55,8 @@ etcd-dv, stock etcd, or a mixture, or be raftdv.Nodes.
 The exit status is 0 if the cluster is healthy, 3 if it is degraded, 4 if it is
 unavailable, 1 if status could not find out, and 64 if the command line is wrong.
 With --ok-to-stop, it is 0 if the other voters include a majority that works and is
-directly connected, and otherwise 1. What status cannot establish counts as no, and the
+directly connected, and otherwise 1. What status cannot establish counts as no. It is also
+1 if the member is known to lack the connections or the disk space for its return. The
 answer may miss a fault of the last ten seconds. It holds for one member at a time. With
 --wait, a stock member notices only cuts of five seconds, and the command may outlast --wait.
 
@@ -179,10 +181,21 @@ func newInspector(collector *survey.Collector) inspector {
 	return func(ctx context.Context) (*survey.Assessment, error) {
 		a := collector.Inspect(ctx)
 		if err := endpointErrors(a); errors.Is(err, survey.ErrOtherCluster) {
-			return a, err
+			return a, errors.Join(err, twinErrors(a))
 		}
 		return a, ctx.Err()
 	}
+}
+
+// twinErrors describes the empty twins that explain why the endpoints belong to several clusters.
+func twinErrors(a *survey.Assessment) error {
+	var errs []error
+	for _, p := range append(a.ForeignTwins(), a.EmptyTwin()) {
+		if p != nil {
+			errs = append(errs, fmt.Errorf("%s. %s See %s", p.Text(), p.Advice, p.Runbook))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // runOKToStop prints the answer for a yes. For a no, it prints the whole report, which has the advice.
@@ -209,7 +222,7 @@ func runOKToStop(ctx context.Context, cfg statusConfig, inspect inspector, w io.
 		case refusal == nil && complete:
 			return writeYes(w, cfg, a)
 		case refusal != nil && givesUp:
-			return errors.Join(writeAll(w, cfg, a, refusal), fmt.Errorf("not ok to stop %s: %w", cfg.stop, refusal))
+			return writeNo(w, cfg, a, refusal)
 		}
 
 		if !chans.Await(ctx, time.After(stopRetryInterval)) {
@@ -231,6 +244,29 @@ func writeYes(w io.Writer, cfg statusConfig, a *survey.Assessment) error {
 		fmt.Fprintf(w, "Writes fail either way, because of the alarm %s.\n", alarm)
 	}
 	return err
+}
+
+// writeNo prints the report, and returns the answer as an error. It also ends a report that goes elsewhere than the
+// errors with that answer.
+func writeNo(w io.Writer, cfg statusConfig, a *survey.Assessment, refusal error) error {
+	answer := fmt.Errorf("not ok to stop %s: %w", cfg.stop, refusal)
+	err := writeAll(w, cfg, a, refusal)
+	if !cfg.json && !isStderr(w) {
+		writeParagraph(w, []string{answer.Error()})
+	}
+	return errors.Join(err, answer)
+}
+
+// isStderr reports whether w leads to the same terminal, pipe or file as the standard error.
+func isStderr(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+
+	own, ownErr := f.Stat()
+	stderr, err := os.Stderr.Stat()
+	return ownErr == nil && err == nil && os.SameFile(own, stderr)
 }
 
 // writeUnknown returns the error of a failed inspection. With --json, it first prints an object, because a script

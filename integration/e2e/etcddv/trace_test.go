@@ -157,17 +157,7 @@ func TestTraceRequiresCredentialsOnceAuthenticationIsEnabled(t *testing.T) {
 		t.Fatalf("trace --follow printed nothing: %v: %s", follow.Wait(), &complaint)
 	}
 
-	cli := c.client(m)
-	c.repeat("authentication is enabled", func(ctx context.Context) error {
-		// A step fails if an earlier attempt has completed it.
-		_, addErr := cli.UserAdd(ctx, "root", "secret")
-		_, grantErr := cli.UserGrantRole(ctx, "root", "root")
-		_, enableErr := cli.AuthEnable(ctx)
-		if _, err := cli.Authenticate(ctx, "root", "secret"); err != nil {
-			return errors.Join(addErr, grantErr, enableErr, err)
-		}
-		return nil
-	})
+	c.requirePassword()
 
 	// The login is a log entry, which the running trace must not see.
 	if out := c.trace(m, "--user", "root:secret"); !strings.Contains(out, "MsgApp") {
@@ -183,4 +173,19 @@ func TestTraceRequiresCredentialsOnceAuthenticationIsEnabled(t *testing.T) {
 	if err == nil || !strings.Contains(string(out), "pass --user") || strings.Contains(string(out), "view") {
 		t.Errorf("without credentials, raftdv trace returned %v and printed %q, want only a refusal", err, out)
 	}
+}
+
+// requirePassword enables authentication for the user root with the password "secret".
+func (c *testCluster) requirePassword() {
+	cli := c.client()
+	c.repeat("authentication is enabled", func(ctx context.Context) error {
+		// A step fails if an earlier attempt has completed it.
+		_, addErr := cli.UserAdd(ctx, "root", "secret")
+		_, grantErr := cli.UserGrantRole(ctx, "root", "root")
+		_, enableErr := cli.AuthEnable(ctx)
+		if _, err := cli.Authenticate(ctx, "root", "secret"); err != nil {
+			return errors.Join(addErr, grantErr, enableErr, err)
+		}
+		return nil
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/fabric"
@@ -48,6 +49,8 @@ type Answer struct {
 	List    *pb.MemberListResponse
 	Metrics Metrics
 
+	// wait is what the endpoint's metrics have shown of a withheld vote, even if Err is set.
+	wait *wait
 	// twin is the state of an empty twin whose answer was discarded with ErrOtherCluster.
 	twin *status.Member
 }
@@ -167,6 +170,15 @@ func (r *round) ask(endpoint string, found func([]status.MemberHealth)) Answer {
 	})
 	calls.Wait()
 
+	wait := a.Metrics.wait()
+	a = r.conclude(a, stateErr, statusErr)
+	a.wait = wait
+	return a
+}
+
+// conclude returns the parts of an answer if they are of any use, and otherwise the most telling error.
+func (r *round) conclude(a Answer, stateErr, statusErr error) Answer {
+	endpoint := a.Endpoint
 	switch {
 	case needsLogin(statusErr):
 		// Older versions of etcd list their members to anybody, but want a login for their status.
@@ -190,6 +202,14 @@ func (r *round) ask(endpoint string, found func([]status.MemberHealth)) Answer {
 
 // askState falls back to HTTP, which learners and --listen-client-http-urls serve, and whose errors say more.
 func (c *Collector) askState(ctx context.Context, conn *grpc.ClientConn, endpoint string) ([]status.Member, error) {
+	// A member that waits for its first leader leaves gRPC's connections waiting, but may serve its state.
+	if c.keepsConnecting(ctx, conn) {
+		states, err := c.client.DebugStatus(ctx, endpoint, c.CheckConnections)
+		if err == nil || errors.Is(err, adminclient.ErrUnauthorized) {
+			return states, err
+		}
+	}
+
 	request := &adminpb.StateRequest{CheckConnections: c.CheckConnections}
 	response, err := adminpb.NewAdminClient(conn).State(ctx, request)
 	if needsLogin(err) {
@@ -204,6 +224,20 @@ func (c *Collector) askState(ctx context.Context, conn *grpc.ClientConn, endpoin
 		return nil, err
 	}
 	return []status.Member{state}, nil
+}
+
+// keepsConnecting reports whether an attempt to connect neither succeeds nor fails within maxConnectWait.
+func (c *Collector) keepsConnecting(ctx context.Context, conn *grpc.ClientConn) bool {
+	ctx, cancel := context.WithTimeout(ctx, min(c.grace/2, maxConnectWait))
+	defer cancel()
+
+	conn.Connect()
+	for s := conn.GetState(); s == connectivity.Idle || s == connectivity.Connecting; s = conn.GetState() {
+		if !conn.WaitForStateChange(ctx, s) {
+			return true
+		}
+	}
+	return false
 }
 
 // askMetrics returns nil if the endpoint's metrics are not those of etcd.

@@ -342,7 +342,7 @@ func TestVerdictToleranceAndProblemsFollowFromAnswers(t *testing.T) {
 		},
 		"a login is missing": {
 			scene: scene{edit: func(_ int, a *Answer) { *a = Answer{Err: errLoginRequired} }},
-			want:  "unknown, tolerates 0, may stop [] | the members refuse access",
+			want:  "unknown, tolerates 0, may stop [] | the members require a login",
 		},
 		"exceptions from the order do not degrade": {
 			scene: scene{edit: func(i int, a *Answer) {

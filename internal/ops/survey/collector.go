@@ -23,6 +23,9 @@ const (
 	MaxPollingRound = 2 * time.Second
 	maxPollingGrace = 500 * time.Millisecond
 
+	// maxConnectWait bounds the wait for gRPC's connection before HTTP is tried. It leaves half of a poll's grace.
+	maxConnectWait = maxPollingGrace / 2
+
 	// These limits apply to a cluster's members, to the client URLs of each, and to all advertised URLs.
 	maxMembers    = 32
 	maxURLs       = 4

@@ -85,7 +85,7 @@ func (a *Assessment) reportDials() {
 func (a *Assessment) checkReturn(m *Member) error {
 	f := a.obstacleToReturn(m)
 	if f == nil {
-		return nil
+		return checkSpace(m)
 	}
 	return fmt.Errorf("it may not return after a restart: %s (%s). %s", f.title(f.to), f.cause, a.adviceOnReturn(m))
 }

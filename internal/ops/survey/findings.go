@@ -19,6 +19,10 @@ const (
 
 	// listEvidence is the advice for findings about certificates, of which a problem shows only the first.
 	listEvidence = "Run 'raftdv evidence' to list all certificates that are named."
+	// readLastMessage is the advice for the data of a member that does not run, and so cannot be overruled.
+	readLastMessage = "The member does not run. If it has exited, the last message in its log names the cause and the " +
+		"remedy. Keep its data directory, because it has the right data if it alone was restored and the others " +
+		"have started empty."
 )
 
 // reportFindings merges the members' findings. Each names its reporters, because they may be at fault too.
@@ -100,6 +104,10 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 			p := Problem{Severity: Critical, Detail: f.String(), Time: f.Since}
 			if f.Fault == status.DataUnfit {
 				p.Runbook = status.RunbookURL + "#raftdvmemberunfit"
+			}
+			if m := a.Member(f.Member); m != nil && !m.Running && f.Fault != status.DataDamaged {
+				p.Detail = f.Text
+				p.Advice = readLastMessage
 			}
 			add(f.Member, faultPredicate(f.Fault), p)
 		}

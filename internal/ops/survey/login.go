@@ -66,7 +66,11 @@ func (c *Collector) beginLogin(answers []Answer) (endpoints []string) {
 
 	if len(endpoints) > 0 {
 		s.running = true
-		s.err = errLoginStalled
+
+		// A password stays rejected while it is tried again.
+		if !errors.Is(s.err, adminclient.ErrLogin) {
+			s.err = errLoginStalled
+		}
 	}
 	return endpoints
 }

@@ -82,3 +82,20 @@ func TestLoginNeitherWaitsForNorCancelsSlowAttempt(t *testing.T) {
 	close(slow.hangs)
 	poll.Until(t, "the slow login completes", func() bool { return slow.completed.Load() == 1 })
 }
+
+func TestRejectedPasswordStaysTheCauseWhileItIsTriedAgain(t *testing.T) {
+	c := newCollector(t, "http://127.0.0.1:1")
+	c.client.User = "root:old"
+	c.session.err = adminclient.ErrLogin
+
+	answers := []Answer{{Err: errLoginRequired}}
+	if len(c.beginLogin(answers)) == 0 {
+		t.Fatal("no login has begun")
+	}
+	c.explainRefusals(answers)
+
+	const want = "the members reject the user name or password"
+	if got := Assess(Evidence{Answers: answers}).Problems[0].Title; got != want {
+		t.Errorf("the problem is %q, want %q", got, want)
+	}
+}

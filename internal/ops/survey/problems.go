@@ -139,6 +139,7 @@ func (a *Assessment) findProblems() {
 	}
 
 	a.reportDials()
+	a.reportSpace()
 	a.reportFindings(shared != nil)
 	a.reportOrder()
 
@@ -173,19 +174,22 @@ func (a *Assessment) reportSilence() {
 		Title:    "no member answers",
 		Advice: "Check the endpoints and credentials, and that the members run. A member that has started " +
 			"without a quorum does not answer until a majority of the voters runs: start the others too. " +
-			"If a majority runs, look in their logs for a rolled-back member that withholds its vote.",
+			"If a majority runs, pass the client URLs of all members, and read their logs.",
 		Runbook: status.RunbookURL + "#lost-quorum",
 		scope:   scope{silence: true},
 	}
 
 	switch mismatch := a.tlsMismatch(); {
+	case len(a.waits()) > 0:
+		a.explainWaits(p)
 	case mismatch != nil:
 		p.Title = mismatch.Cause
 		p.Advice = "Correct the command line: " + mismatch.Remedy + "."
 		p.Runbook = ""
 	case a.isRefused():
-		p.Title = "the members refuse access"
-		p.Advice = "Pass the same credentials as to etcdctl."
+		r := a.refusal()
+		p.Title = r.title
+		p.Advice = r.advice
 		p.Runbook = ""
 	case a.anyAnswerIs(errLoginStalled):
 		p.Title = "no login completes, so the quorum may be lost"
@@ -207,9 +211,42 @@ func (a *Assessment) tlsMismatch() *adminclient.TLSError {
 	return nil
 }
 
-func (a *Assessment) isRefused() bool {
-	return slices.ContainsFunc([]error{errLoginRequired, errDenied, adminclient.ErrLogin}, a.anyAnswerIs)
+// A refusal explains an error with which the members refuse the user's credentials.
+type refusal struct {
+	err           error
+	title, advice string
 }
+
+// refusals has the most specific error first.
+var refusals = []refusal{
+	{
+		err:    adminclient.ErrLogin,
+		title:  "the members reject the user name or password",
+		advice: "Correct --user or --password. If the password has changed, run the command again with the new one.",
+	},
+	{
+		err:    errDenied,
+		title:  "the user may not read the members' status",
+		advice: "Pass a user with the role root.",
+	},
+	{
+		err:    errLoginRequired,
+		title:  "the members require a login",
+		advice: "Pass the same credentials as to etcdctl: --user, or a user's --cert and --key.",
+	},
+}
+
+// refusal returns the first of the refusals that some endpoint has given, or nil.
+func (a *Assessment) refusal() *refusal {
+	for i, r := range refusals {
+		if a.anyAnswerIs(r.err) {
+			return &refusals[i]
+		}
+	}
+	return nil
+}
+
+func (a *Assessment) isRefused() bool { return a.refusal() != nil }
 
 func (a *Assessment) anyAnswerIs(err error) bool {
 	return slices.ContainsFunc(a.Answers(), func(answer Answer) bool { return errors.Is(answer.Err, err) })
@@ -231,6 +268,8 @@ func (a *Assessment) checkCommits() *Problem {
 	case len(failed) > spare:
 		p.Title = "the quorum is lost"
 		p.Advice = fmt.Sprintf("Repair %s; at least %d must return.", list(failed), len(failed)-spare)
+	case a.lacksWithheldVotes():
+		a.explainWaits(p)
 	case leader == nil || !leader.Replicates():
 		p.Title = "there is no working leader"
 		p.Advice = "If this lasts longer than a few seconds, check the voters' disks and the network between them."
@@ -256,21 +295,8 @@ func (a *Assessment) alarmProblem(kind string) *Problem {
 		Runbook:  status.RunbookURL + "#etcds-alarms",
 		scope:    scope{alarm: true},
 	}
-	if kind != "NOSPACE" {
-		return p
-	}
-
-	p.Advice = "Discard history with 'etcdctl compact REVISION' and run 'etcdctl defrag --cluster', which blocks " +
-		"each member in turn, or raise --quota-backend-bytes. Once there is room, run 'etcdctl alarm disarm'."
-
-	room := func(m *Member) int64 { return m.Status.GetDbSizeQuota() - m.Status.GetDbSize() }
-	if sized := a.membersWhere(func(m *Member) bool { return m.Status.GetDbSizeQuota() > 0 }); len(sized) > 0 {
-		const mebibyte = 1 << 20
-		fullest := slices.MinFunc(sized, func(x, y *Member) int { return cmp.Compare(room(x), room(y)) })
-		s := fullest.Status
-		p.Detail = fmt.Sprintf("the database of %s takes %.1f MiB of its quota of %.1f MiB; the revision is %d",
-			fullest.Label(), float64(s.GetDbSize())/mebibyte, float64(s.GetDbSizeQuota())/mebibyte,
-			s.GetHeader().GetRevision())
+	if kind == noSpaceAlarm {
+		a.explainNoSpace(p)
 	}
 	return p
 }

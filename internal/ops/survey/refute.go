@@ -15,6 +15,8 @@ type scope struct {
 	// cause is that of the problem's member, and unanswered is set if that member only fails to answer.
 	cause      status.Cause
 	unanswered bool
+	// isMeasured, if not nil, reports whether the problem's member has said all that would show the problem.
+	isMeasured func(*Member) bool
 	// links lists a member, and then the other ends of its links that have the problem.
 	links []fabric.MemberID
 	// reporters lists the members whose states have shown the problem, if nothing else can show it.
@@ -58,6 +60,8 @@ func (a *Assessment) refutesMemberProblem(p *Problem) bool {
 	switch m := a.Member(p.Member); {
 	case m == nil:
 		return true
+	case p.scope.isMeasured != nil:
+		return p.scope.isMeasured(m)
 	case p.scope.unanswered:
 		return m.Err == nil
 	case p.scope.cause == status.Unreachable:
