@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-var alerts = slices.Concat(healthAlerts, otherAlerts)
+var alerts = slices.Concat(healthAlerts, spaceAlerts, otherAlerts)
 
 // otherAlerts covers problems that etcd's own rules cannot detect, mostly because the transport keeps
 // the cluster working despite them.
@@ -80,6 +80,21 @@ var otherAlerts = []alert{
 		expr:        `max by (IDENTITY, member) (raftdv_disk_unrecovered) == 1`,
 		summary:     "A member has not recovered from a disk rollback.",
 		description: "member {{ $labels.member }} has not caught up since its disk was rolled back.",
+	},
+	{
+		name: "raftdvVoteWithheld", severity: "critical", lasts: "1m",
+		expr:    `raftdv_disk_waits_for == 1 unless on (IDENTITY) etcd_server_has_leader == 1`,
+		summary: "There is no leader, and a rolled-back member withholds its vote.",
+		description: "member {{ $labels.name }} was rolled back, and waits for member {{ $labels.peer_name }}. " +
+			"Start or reconnect {{ $labels.peer_name }}. If it is lost for good, restart {{ $labels.name }} with " +
+			"--dv-disable=rollback-detection, which gives up the writes that only {{ $labels.peer_name }} had.",
+	},
+	{
+		name: "raftdvEmptyTwin", severity: "critical", lasts: "30s",
+		expr:    `raftdv_empty_twin == 1`,
+		summary: "A member has founded an empty cluster of its own.",
+		description: "member {{ $labels.local }} ({{ $labels.instance }}) has started without data and serves alone, " +
+			"while its former peers keep dialing it. Stop it, and replace it in their cluster.",
 	},
 	{
 		name: "raftdvLinkCut", severity: "warning", lasts: "30s",

@@ -29,6 +29,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/plant"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
+	"github.com/raftdv/dv/internal/ops/survey"
 )
 
 // Each entry starts a cluster and injects a problem that must put exactly the expected alerts into
@@ -121,6 +122,48 @@ var faults = map[string]struct {
 		w.must(followers[0].Empty())
 		w.expectRestart()
 		w.must(followers[0].Start())
+		return w
+	}},
+	"a member is rolled back while another is down": {want: []string{"raftdvVoteWithheld"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
+		w.ignored = []string{"raftdvMemberUnreachable", "raftdvDiskRolledBack", "raftdvDiskNotRecovered", "raftdvFastElectionsOff"}
+		leader, followers := w.roles()
+		older := must(fault.CopyDataDir(t.Context(), followers[0]))(t)
+		followers[1].Kill()
+		w.until(`sum_over_time((up == bool 0)[1m:1s]) > 3`) // The clients write meanwhile.
+
+		leader.Stop()
+		w.must(older.Restore(followers[0]))
+		w.expectRestart()
+		w.must(errors.Join(leader.Start(), followers[0].Start()))
+		return w
+	}},
+	"a member without data founds a cluster": {want: []string{"raftdvEmptyTwin"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
+		w.ignored = []string{"raftdvMemberUnreachable", "raftdvFastElectionsOff"}
+		m := w.Members()[0]
+		m.Kill()
+		w.must(os.RemoveAll(m.DataDir()))
+		w.SetArgs([]string{"--initial-cluster=" + m.Name + "=" + m.PeerURL})
+		w.restart(m)
+		return w
+	}},
+	"a disk is low on space": {want: []string{"raftdvDiskSpaceLow"}, do: func(t *testing.T) *watched {
+		return withFreeSpace(t, survey.LowSpace/2, 0)
+	}},
+	"a disk is full": {want: []string{"raftdvDiskFull"}, do: func(t *testing.T) *watched {
+		return withFreeSpace(t, survey.WALSegment/4, 0)
+	}},
+	"a database is larger than the free space": {
+		want: []string{"raftdvDefragmentationWouldNotFit", "raftdvDiskSpaceLow"},
+		do: func(t *testing.T) *watched {
+			return withFreeSpace(t, survey.WALSegment*3/4, survey.WALSegment)
+		},
+	},
+	"a database grows": {want: []string{"raftdvDatabaseNearQuota"}, do: func(t *testing.T) *watched {
+		const quota = 50e6
+		w := watch(t, cluster.Config{Args: []string{fmt.Sprint("--quota-backend-bytes=", int(quota))}})
+		w.store(survey.NearQuota * quota)
 		return w
 	}},
 	"a bit flips in a database": {want: []string{"raftdvMemberDamagedData", "raftdvMemberUnfit"}, do: func(t *testing.T) *watched {
@@ -317,6 +360,38 @@ func watchFollowerDisk(t *testing.T) (*watched, *cluster.Member, *fault.SyncGate
 	disk := &disks[slices.Index(w.Members(), followers[0])]
 	t.Cleanup(disk.Resume)
 	return w, followers[0], disk
+}
+
+// store writes values of the given total size.
+func (w *watched) store(size int) {
+	const valueSize = 1e6
+	c := must(w.Client())(w.t)
+	defer c.Close()
+	for i := range size / valueSize {
+		must(c.Put(w.t.Context(), fmt.Sprint("large", i), string(make([]byte, valueSize))))(w.t)
+	}
+}
+
+// withFreeSpace starts a cluster, stores some bytes in it, and leaves the given space on its first member's disk.
+func withFreeSpace(t *testing.T, free uint64, stored int) *watched {
+	testenv.Require(t, testenv.Disks()...)
+	var volume string
+	w := watch(t, cluster.Config{Dir: t.TempDir(), Placement: func(i int, dir string) (cluster.Placement, error) {
+		if i > 0 {
+			return cluster.Placement{}, nil
+		}
+		volume = filepath.Join(dir, "data")
+		disk, err := fault.NewMemoryDisk(volume)
+		t.Cleanup(func() { disk.Close() })
+		return cluster.Placement{}, err
+	}})
+	w.store(stored)
+
+	var fs unix.Statfs_t
+	w.must(unix.Statfs(volume, &fs))
+	used := (fs.Blocks - fs.Bfree) * uint64(fs.Bsize)
+	w.must(unix.Mount("tmpfs", volume, "tmpfs", unix.MS_REMOUNT, fmt.Sprint("size=", used+free)))
+	return w
 }
 
 // pauseInTurn pauses one of the members after another until the test ends.

@@ -29,6 +29,9 @@ var etcdLabels = map[string][]string{
 	"etcd_server_has_leader":                      nil,
 	"etcd_server_is_leader":                       nil,
 	"etcd_server_is_learner":                      nil,
+	"etcd_server_quota_backend_bytes":             nil,
+	"etcd_mvcc_db_total_size_in_bytes":            nil,
+	"etcd_mvcc_db_total_size_in_use_in_bytes":     nil,
 	"etcd_server_id":                              {"server_id"},
 	"etcd_server_proposals_committed_total":       nil,
 	"etcd_server_proposals_failed_total":          nil,
@@ -44,6 +47,9 @@ var (
 	// densities holds, for each minute, the probability that a gauge is 1 or that a counter rises. It varies,
 	// so that the conditions of the queries both hold and fail.
 	densities = []float64{0, 0, 0.03, 0.03, 0.1, 0.1, 0.3, 0.3, 0.3, 0.5, 0.5, 0.7, 0.9, 1}
+
+	// units holds what a 1 stands for in the metrics that are compared with sizes.
+	units = map[string]int{"raftdv_disk_free_bytes": 1e8, "etcd_mvcc_db_total_size_in_use_in_bytes": 1e9}
 
 	selector     = regexp.MustCompile(`\b((?:raftdv|etcd|grpc_server)_\w+|up)(?:{([^}]*)})?`)
 	counterName  = regexp.MustCompile(`_(total|sum|count|bucket)$`)
@@ -183,7 +189,7 @@ func samples(metric, series string, reversed bool) string {
 		if isOne || metric == "etcd_server_id" {
 			value++
 		}
-		values = append(values, strconv.Itoa(value))
+		values = append(values, strconv.Itoa(value*max(1, units[metric])))
 	}
 	return strings.Join(values, " ")
 }

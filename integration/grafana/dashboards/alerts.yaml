@@ -91,6 +91,60 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": the link between member {{ $labels.name }} ({{ $labels.member }}) and {{ with printf "topk(1, raftdv_health_loss_ratio{%s, member=%q, peer_name=~%q})" (printf "job=%q" $labels.job) $labels.member ".+" | query }}{{ . | first | label "peer_name" }}{{ else }}a peer{{ end }} loses packets. Check the network interfaces and switch ports at both ends of the link for errors and drops.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#lossy-link
           summary: A link between two members loses packets.
+      - alert: raftdvDiskFull
+        expr: |-
+          min without (directory) (
+            raftdv_disk_free_bytes{directory="wal"}
+              < ignoring (directory) group_left () (96000000 - raftdv_disk_wal_reserved_bytes)
+            or raftdv_disk_free_bytes{directory="data"} < 1000000
+          )
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has {{ $value | humanize }}B of free space. It can exit at any write, and may not return after a restart.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdiskfull
+          summary: A member is out of disk space.
+      - alert: raftdvDiskSpaceLow
+        expr: |-
+          min without (directory) (raftdv_disk_free_bytes) < 256000000
+          unless ignoring (directory) (
+            raftdv_disk_free_bytes{directory="wal"}
+              < ignoring (directory) group_left () (96000000 - raftdv_disk_wal_reserved_bytes)
+            or raftdv_disk_free_bytes{directory="data"} < 1000000
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has {{ $value | humanize }}B of free space.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdiskspacelow
+          summary: A member is low on disk space.
+      - alert: raftdvDefragmentationWouldNotFit
+        expr: |-
+          min without (directory) (raftdv_disk_free_bytes{directory="data"})
+            < on (job, instance) group_left () etcd_mvcc_db_total_size_in_use_in_bytes
+          unless ignoring (directory) (
+            raftdv_disk_free_bytes{directory="wal"}
+              < ignoring (directory) group_left () (96000000 - raftdv_disk_wal_reserved_bytes)
+            or raftdv_disk_free_bytes{directory="data"} < 1000000
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has {{ $value | humanize }}B of free space, which is less than a copy of its database takes.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdefragmentationwouldnotfit
+          summary: A member lacks the space for a defragmentation.
+      - alert: raftdvDatabaseNearQuota
+        expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) >= 0.8
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": the database of {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its quota, at which writes fail.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdatabasenearquota
+          summary: A member's database nears its quota.
       - alert: raftdvMemberExposed
         expr: max by (job, member) (raftdv_audit_exposed) == 1
         for: 1m
@@ -229,6 +283,24 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} has not caught up since its disk was rolled back.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdisknotrecovered
           summary: A member has not recovered from a disk rollback.
+      - alert: raftdvVoteWithheld
+        expr: raftdv_disk_waits_for == 1 unless on (job) etcd_server_has_leader == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} was rolled back, and waits for member {{ $labels.peer_name }}. Start or reconnect {{ $labels.peer_name }}. If it is lost for good, restart {{ $labels.name }} with --dv-disable=rollback-detection, which gives up the writes that only {{ $labels.peer_name }} had.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvvotewithheld
+          summary: There is no leader, and a rolled-back member withholds its vote.
+      - alert: raftdvEmptyTwin
+        expr: raftdv_empty_twin == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has started without data and serves alone, while its former peers keep dialing it. Stop it, and replace it in their cluster.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvemptytwin
+          summary: A member has founded an empty cluster of its own.
       - alert: raftdvLinkCut
         expr: raftdv_relay_used == 1
         for: 30s

@@ -108,6 +108,94 @@ tests:
       - {eval_time: 6m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDiskNotRecovered", job="etcd", member="c"}'}]}
       - {eval_time: 11m, expr: *firing}
 
+  - name: a withheld vote fires the alert only while no member has a leader
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_disk_waits_for{job="etcd", instance="a", local="a", name="m1", peer="c", peer_name="m3"}', values: 1x5 stale}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: 0x5 1}
+      - {series: 'raftdv_disk_waits_for{job="healthy", instance="a", local="a", name="m1", peer="c", peer_name="m3"}', values: 1x6}
+      - {series: 'etcd_server_has_leader{job="healthy", instance="a"}', values: 0x6}
+      - {series: 'etcd_server_has_leader{job="healthy", instance="b"}', values: 1x6}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: raftdvVoteWithheld
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd, instance: a, local: a, name: m1, peer: c, peer_name: m3}
+            exp_annotations:
+              summary: There is no leader, and a rolled-back member withholds its vote.
+              description: >-
+                etcd cluster "etcd": member m1 was rolled back, and waits for member m3. Start or reconnect m3.
+                If it is lost for good, restart m1 with --dv-disable=rollback-detection, which gives up the writes
+                that only m3 had.
+              runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvvotewithheld
+    promql_expr_test:
+      - {eval_time: 0m, expr: *firing}
+      - eval_time: 1m
+        expr: *firing
+        exp_samples: [{value: 1, labels: '{alertname="raftdvVoteWithheld", job="etcd", instance="a", local="a", name="m1", peer="c", peer_name="m3"}'}]
+      - {eval_time: 6m, expr: *firing}
+
+  - name: an empty twin fires the alert until its former peers stop dialing it
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_empty_twin{job="etcd", instance="a", local="a"}', values: 0 1x3 0}
+      - {series: 'raftdv_empty_twin{job="healthy", instance="a", local="a"}', values: 0x5}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvEmptyTwin", job="etcd", instance="a", local="a"}'}]}
+      - {eval_time: 5m, expr: *firing}
+
+  - name: a disk that fills up is first low on space, and then only full
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_disk_free_bytes{job="etcd", instance="a", local="a", directory="data"}', values: 300e6 40e6x9 20e6x19 300e6}
+      - {series: 'raftdv_disk_free_bytes{job="etcd", instance="a", local="a", directory="wal"}', values: 300e6 40e6x9 20e6x19 300e6}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="etcd", instance="a"}', values: 30e6x31}
+      - {series: 'raftdv_disk_wal_reserved_bytes{job="etcd", instance="a", local="a"}', values: 64e6x31}
+      - {series: 'raftdv_disk_free_bytes{job="healthy", instance="a", local="a", directory="data"}', values: 256e6x31}
+      - {series: 'raftdv_disk_free_bytes{job="healthy", instance="a", local="a", directory="wal"}', values: 256e6x31}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 6m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDiskSpaceLow", job="etcd", instance="a", local="a"}'}]}
+      - {eval_time: 11m, expr: *firing}
+      - {eval_time: 12m, expr: *firing, exp_samples: &full [{value: 1, labels: '{alertname="raftdvDiskFull", job="etcd", instance="a", local="a"}'}]}
+      - {eval_time: 30m, expr: *firing, exp_samples: *full}
+      - {eval_time: 31m, expr: *firing}
+
+  - name: a database on a volume of its own needs no room for a WAL segment
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_disk_free_bytes{job="etcd", instance="a", local="a", directory="data"}', values: 60e6x2 0x2}
+      - {series: 'raftdv_disk_free_bytes{job="etcd", instance="a", local="a", directory="wal"}', values: 1e9x5}
+    promql_expr_test:
+      - {eval_time: 2m, expr: *firing}
+      - {eval_time: 4m, expr: *firing, exp_samples: *full}
+
+  - name: a database that is larger than the free space fires the alert, and a defragmentation does not
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_disk_free_bytes{job="etcd", instance="a", local="a", directory="data"}', values: 900e6x20}
+      - {series: 'raftdv_disk_free_bytes{job="healthy", instance="a", local="a", directory="data"}', values: 900e6x9 2e9x10}
+      - {series: 'raftdv_disk_free_bytes{job="healthy", instance="a", local="a", directory="wal"}', values: 900e6x20}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="etcd", instance="a"}', values: 1e9x17 5e8x2}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="healthy", instance="a"}', values: 1e9x20}
+    promql_expr_test:
+      - {eval_time: 14m, expr: *firing}
+      - {eval_time: 15m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDefragmentationWouldNotFit", job="etcd", instance="a", local="a"}'}]}
+      - {eval_time: 18m, expr: *firing}
+
+  - name: a database near its quota fires the alert, and one without a quota does not
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="a"}', values: 79 80x12 40}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="a"}', values: 100x14}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="healthy", instance="a"}', values: 80x14}
+      - {series: 'etcd_server_quota_backend_bytes{job="healthy", instance="a"}', values: -1x14}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *firing}
+      - {eval_time: 11m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDatabaseNearQuota", job="etcd", instance="a"}'}]}
+      - {eval_time: 14m, expr: *firing}
+
   - name: a link failure fires the alert within a minute, and one that a single scrape sees does not
     interval: 15s
     input_series:
