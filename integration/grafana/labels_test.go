@@ -48,8 +48,8 @@ var (
 	// so that the conditions of the queries both hold and fail.
 	densities = []float64{0, 0, 0.03, 0.03, 0.1, 0.1, 0.3, 0.3, 0.3, 0.5, 0.5, 0.7, 0.9, 1}
 
-	// units holds what a 1 stands for in the metrics that are compared with sizes.
-	units = map[string]int{"raftdv_disk_free_bytes": 1e8, "etcd_mvcc_db_total_size_in_use_in_bytes": 1e9}
+	// scales holds what a 1 stands for in the metrics that are compared with sizes.
+	scales = map[string]int{"raftdv_disk_free_bytes": 1e8, "etcd_mvcc_db_total_size_in_use_in_bytes": 1e9}
 
 	selector     = regexp.MustCompile(`\b((?:raftdv|etcd|grpc_server)_\w+|up)(?:{([^}]*)})?`)
 	counterName  = regexp.MustCompile(`_(total|sum|count|bucket)$`)
@@ -189,7 +189,7 @@ func samples(metric, series string, reversed bool) string {
 		if isOne || metric == "etcd_server_id" {
 			value++
 		}
-		values = append(values, strconv.Itoa(value*max(1, units[metric])))
+		values = append(values, strconv.Itoa(value*max(1, scales[metric])))
 	}
 	return strings.Join(values, " ")
 }

@@ -76,5 +76,10 @@ func (c *Client) askVersion(ctx context.Context, u *url.URL, useTLS bool) error 
 		return err
 	}
 	resp.Body.Close()
+
+	// That is how many servers with TLS answer a request without it.
+	if resp.StatusCode == http.StatusBadRequest {
+		return errors.New(resp.Status)
+	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -79,6 +80,12 @@ func TestCauseOfTLSMistakeIsNamed(t *testing.T) {
 		return pickyListener{Listener: tls.NewListener(l, ca.Config("127.0.0.1")), wants: func(byte) bool { return false }}
 	})
 
+	aborting := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	aborting.Config.ErrorLog = log.New(io.Discard, "", 0)
+	aborting.TLS = ca.Config("127.0.0.1")
+	aborting.StartTLS()
+	defer aborting.Close()
+
 	for _, tc := range []struct {
 		endpoint string
 		tls      transport.TLSInfo
@@ -95,6 +102,7 @@ func TestCauseOfTLSMistakeIsNamed(t *testing.T) {
 		{"http://" + proxyWithoutMember, own, ""},
 		{"https://" + proxyWithoutMember, own, ""},
 		{"https://" + onlyGRPC, own, ""},
+		{aborting.URL, own, ""},
 	} {
 		c, err := New(Config{Endpoints: []string{tc.endpoint}, TLS: tc.tls})
 		if err != nil {
