@@ -15,7 +15,7 @@ func TestViewTakesAgesFromTheMembersClock(t *testing.T) {
 	for _, skew := range []time.Duration{-3 * time.Hour, 3 * time.Hour} {
 		s := newFixture()
 		s.now = time.Now()
-		s.model = newModel(s.now)
+		s.Model = NewModel(s.now)
 		sent := *s.state(1)
 		sent.Now = time.Now().Add(skew)
 		sent.Started = sent.Now.Add(-10 * time.Hour)

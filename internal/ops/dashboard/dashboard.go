@@ -64,7 +64,7 @@ type Dashboard struct {
 	pollNow   chan struct{} // signaled after an event that the page should show
 
 	mu         sync.Mutex // guards the fields below
-	model      *model
+	model      *Model
 	watching   map[string]bool // the endpoints whose events are being received
 	lastViewed time.Time       // when a browser last fetched the page's data
 }
@@ -98,7 +98,7 @@ func Start(cfg Config) (*Dashboard, error) {
 		stop:      stop,
 		collector: survey.NewCollector(client),
 		pollNow:   make(chan struct{}, 1),
-		model:     newModel(time.Now()),
+		model:     NewModel(time.Now()),
 		watching:  make(map[string]bool),
 	}
 	d.server = limit.Server(d.handler())
@@ -169,7 +169,7 @@ func (d *Dashboard) poll(ctx context.Context) {
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.model.update(a, time.Now())
+	d.model.Update(a, time.Now())
 
 	// Learners refuse the call.
 	for _, m := range a.Members {

@@ -60,7 +60,7 @@ func summarizeElection(e *status.LastElection) *Election {
 }
 
 // recordElection keeps the best report of each term's election.
-func (m *model) recordElection(a *Election) {
+func (m *Model) recordElection(a *Election) {
 	// The names are filled in now, so that they outlast the removal of a member.
 	a.Leader = m.text(a.Leader)
 	a.Previous = m.text(a.Previous)

@@ -22,9 +22,9 @@ const (
 	maxFormerMembers = 32
 )
 
-// A model holds the current state and the history of a cluster. Its times are those of the wall clock, which also
-// advances while the machine sleeps.
-type model struct {
+// A Model holds the current state and the history of a cluster. Its times are those of the wall clock, which also
+// advances while the machine sleeps. It is not safe for concurrent use.
+type Model struct {
 	began   time.Time
 	current *survey.Assessment // without a verdict until the first update
 	// observedAt is the time at which current held.
@@ -50,7 +50,7 @@ type memberHistory struct {
 	writes *writes // its counters at sampledAt, or nil
 	// skew is how far its clock was ahead of the dashboard's when it last answered.
 	skew time.Duration
-	// process is the one that last answered while the leader of model.lastLeaderTerm was seen.
+	// process is the one that last answered while the leader of Model.lastLeaderTerm was seen.
 	process survey.Process
 	// endpoint is where it last answered.
 	endpoint string
@@ -82,8 +82,9 @@ const (
 	roleUnobserved = "unobserved" // the dashboard has not asked, as while its machine slept
 )
 
-func newModel(now time.Time) *model {
-	return &model{began: now, current: new(survey.Assessment), members: make(map[fabric.MemberID]*memberHistory)}
+// NewModel returns a Model that has seen nothing yet.
+func NewModel(now time.Time) *Model {
+	return &Model{began: now, current: new(survey.Assessment), members: make(map[fabric.MemberID]*memberHistory)}
 }
 
 // optionalID formats a member ID for the page, which expects the empty string for no member.
@@ -101,7 +102,7 @@ func keepLast[T any](all []T, n int) []T {
 }
 
 // text prepares a member's message for the page.
-func (m *model) text(s string) string {
+func (m *Model) text(s string) string {
 	s = m.current.WithNames(s)
 	for _, x := range m.former {
 		s = survey.WithName(s, x.id, x.name)
@@ -112,8 +113,8 @@ func (m *model) text(s string) string {
 // isRecent reports whether something that held at the given time counts as holding now.
 func isRecent(at, now time.Time) bool { return now.Round(0).Sub(at.Round(0)).Abs() <= maxAge }
 
-// update takes the assessment of a polling round that has just ended.
-func (m *model) update(a *survey.Assessment, now time.Time) {
+// Update takes the assessment of a polling round that has just ended.
+func (m *Model) Update(a *survey.Assessment, now time.Time) {
 	// This process has not run during a part of the round, so the members may only seem to have been silent.
 	at := a.Asked()
 	if !isRecent(at, now) {
@@ -122,7 +123,7 @@ func (m *model) update(a *survey.Assessment, now time.Time) {
 
 	m.noteGap(at)
 	if m.isReplacedBy(a) {
-		*m = *newModel(at)
+		*m = *NewModel(at)
 		m.addInstantNote(survey.KindCluster, at, "another cluster has taken the place of the one that was shown")
 	}
 
@@ -144,7 +145,7 @@ func (m *model) update(a *survey.Assessment, now time.Time) {
 }
 
 // unobservedSince returns when the next round was due, if the current assessment no longer holds at the given time.
-func (m *model) unobservedSince(now time.Time) (_ time.Time, ok bool) {
+func (m *Model) unobservedSince(now time.Time) (_ time.Time, ok bool) {
 	if m.observedAt.IsZero() || isRecent(m.observedAt, now) {
 		return time.Time{}, false
 	}
@@ -152,7 +153,7 @@ func (m *model) unobservedSince(now time.Time) (_ time.Time, ok bool) {
 }
 
 // noteGap records that nothing was observed before a round that began at the given time, if that is so.
-func (m *model) noteGap(until time.Time) {
+func (m *Model) noteGap(until time.Time) {
 	from, ok := m.unobservedSince(until)
 	if !ok {
 		return
@@ -168,7 +169,7 @@ func (m *model) noteGap(until time.Time) {
 
 // isReplacedBy reports whether a describes another cluster than the model does. One that is created anew with the
 // same flags has the same IDs, but uses the terms again, which a leader that has merely restarted cannot do.
-func (m *model) isReplacedBy(a *survey.Assessment) bool {
+func (m *Model) isReplacedBy(a *survey.Assessment) bool {
 	if a.Cluster != "" && m.cluster != "" && a.Cluster != m.cluster {
 		return true
 	}
@@ -183,7 +184,7 @@ func (h *memberHistory) enter(role string, at time.Time) {
 	}
 }
 
-func (m *model) updateMembers(before *survey.Assessment, at time.Time) {
+func (m *Model) updateMembers(before *survey.Assessment, at time.Time) {
 	for _, x := range before.Members {
 		if m.current.Member(x.Member) == nil {
 			former := formerMember{id: x.Member, name: x.Label(), endpoint: m.members[x.Member].endpoint}
@@ -218,7 +219,7 @@ func (m *model) updateMembers(before *survey.Assessment, at time.Time) {
 }
 
 // noteChange records that a member was added or promoted. before is nil if it was no member.
-func (m *model) noteChange(before, x *survey.Member, at time.Time) {
+func (m *Model) noteChange(before, x *survey.Member, at time.Time) {
 	switch {
 	case before == nil && x.Learner:
 		m.addInstantNote(survey.KindMember, at, x.Label()+" was added to the cluster as a learner")
@@ -237,7 +238,7 @@ func (m *model) noteChange(before, x *survey.Member, at time.Time) {
 	}
 }
 
-func (m *model) roleOf(x *survey.Member) string {
+func (m *Model) roleOf(x *survey.Member) string {
 	leader, responds := x.Follows()
 	switch {
 	case x.Member == m.current.Leader:
@@ -258,7 +259,7 @@ func (m *model) roleOf(x *survey.Member) string {
 	return roleUnknown
 }
 
-func (m *model) updateElections(at time.Time) {
+func (m *Model) updateElections(at time.Time) {
 	// A member may no longer have the events of its last election.
 	a := m.current
 	for _, x := range a.Members {
@@ -289,7 +290,7 @@ func (m *model) updateElections(at time.Time) {
 }
 
 // addSample records the writes of all members since the previous sample.
-func (m *model) addSample(at time.Time) {
+func (m *Model) addSample(at time.Time) {
 	s := sample{from: m.sampledAt, to: at}
 	var hasData bool
 	for _, x := range m.current.Members {
@@ -310,7 +311,7 @@ func (m *model) addSample(at time.Time) {
 
 // event processes an event from one member, and reports whether a poll would show a change. w tracks the
 // elections that this member has seen.
-func (m *model) event(w *electionTracker, e *status.Event) (changed bool) {
+func (m *Model) event(w *electionTracker, e *status.Event) (changed bool) {
 	// Most episodes of bypassing are too short for a poll to see them.
 	if e.Bypass != nil {
 		m.addEventNote(survey.KindOrder, e)
@@ -331,7 +332,7 @@ func (m *model) event(w *electionTracker, e *status.Event) (changed bool) {
 }
 
 // localTime returns the time of an event on the dashboard's clock.
-func (m *model) localTime(e *status.Event) time.Time {
+func (m *Model) localTime(e *status.Event) time.Time {
 	h := m.members[e.Member]
 	if h == nil {
 		return e.Time

@@ -20,7 +20,7 @@ import (
 // A fixture is a model and the answers of three members. Initially the cluster is healthy and m0 is
 // the leader in term 2.
 type fixture struct {
-	*model
+	*Model
 	now     time.Time
 	answers []survey.Answer
 }
@@ -47,7 +47,7 @@ func newFixture() *fixture {
 		})
 	}
 
-	s.model = newModel(s.now)
+	s.Model = NewModel(s.now)
 	return s.runFor(PollInterval)
 }
 
@@ -73,12 +73,12 @@ func (s *fixture) loseLeader(d time.Duration) {
 func (s *fixture) runFor(d time.Duration) *fixture {
 	for range d / minPollInterval {
 		s.now = s.now.Add(minPollInterval)
-		s.update(survey.Assess(survey.Evidence{Asked: s.now, Time: s.now, Answers: s.answers}), s.now)
+		s.Update(survey.Assess(survey.Evidence{Asked: s.now, Time: s.now, Answers: s.answers}), s.now)
 	}
 	return s
 }
 
-func (s *fixture) currentView() *View { return s.view(s.now, time.Minute) }
+func (s *fixture) currentView() *View { return s.View(s.now, time.Minute) }
 
 // describeView summarizes the roles, the links that are not up, and the notes. Ongoing notes end
 // with an exclamation mark, and those whose end was not seen with a question mark.
@@ -259,7 +259,7 @@ func TestDashboardDataStaysBoundedWithHostileInput(t *testing.T) {
 	}
 	s.answers[0].Metrics = parseMetrics(t, fmt.Sprintf("etcd_server_id{server_id=%q} 1\n%s NaN\n", memberID(0), failedMetric))
 	s.runFor(2 * PollInterval)
-	v := s.view(s.now, history)
+	v := s.View(s.now, history)
 	b, err := json.Marshal(v)
 	if err != nil {
 		t.Fatal(err)

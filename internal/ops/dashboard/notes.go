@@ -41,18 +41,18 @@ type note struct {
 	Interrupted bool `json:"interrupted"`
 }
 
-func (m *model) addNote(n *note) {
+func (m *Model) addNote(n *note) {
 	m.notes = append(m.notes, n)
 	m.trimNotes()
 }
 
 // addInstantNote records something instantaneous that a poll has shown.
-func (m *model) addInstantNote(kind survey.Kind, at time.Time, text string) {
+func (m *Model) addInstantNote(kind survey.Kind, at time.Time, text string) {
 	m.addNote(&note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()})
 }
 
 // addEventNote records a member's event unless it is already recorded.
-func (m *model) addEventNote(kind survey.Kind, e *status.Event) {
+func (m *Model) addEventNote(kind survey.Kind, e *status.Event) {
 	text := m.text(e.Member.String() + " reports: " + e.String())
 	isSame := func(n *note) bool { return n.Text == text && n.reported.Equal(e.Time) }
 	if slices.ContainsFunc(m.notes, isSame) {
@@ -64,7 +64,7 @@ func (m *model) addEventNote(kind survey.Kind, e *status.Event) {
 }
 
 // trimNotes drops the oldest notes, except those of current problems, until at most maxNotes remain.
-func (m *model) trimNotes() {
+func (m *Model) trimNotes() {
 	slices.SortStableFunc(m.notes, func(a, b *note) int { return cmp.Compare(a.From, b.From) })
 
 	extra := len(m.notes) - maxNotes
@@ -78,7 +78,7 @@ func (m *model) trimNotes() {
 }
 
 // track starts a note for each new problem, and ends the notes of the problems that are seen to be over.
-func (m *model) track(now time.Time) {
+func (m *Model) track(now time.Time) {
 	open := make(map[string]*note)
 	for _, n := range m.notes {
 		if n.To == 0 {
@@ -111,7 +111,7 @@ func (m *model) track(now time.Time) {
 }
 
 // settle updates the note of a problem that the current assessment lacks, and reports whether it is worth keeping.
-func (m *model) settle(n *note, now time.Time) (keep bool) {
+func (m *Model) settle(n *note, now time.Time) (keep bool) {
 	seen := time.UnixMilli(n.Seen)
 	isOver := m.current.Refutes(&n.problem)
 	n.Unobserved = !isOver || !isRecent(seen, now)

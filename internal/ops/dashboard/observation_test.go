@@ -47,14 +47,14 @@ func (s *fixture) edit(i int, change func(*status.MemberHealth)) {
 func TestVerdictHoldsOnlyBrieflyAfterTheMembersWereAsked(t *testing.T) {
 	s := newFixture()
 	asked := s.now
-	s.update(survey.Assess(survey.Evidence{Asked: asked, Answers: s.answers}), asked.Add(survey.MaxPollingRound))
+	s.Update(survey.Assess(survey.Evidence{Asked: asked, Answers: s.answers}), asked.Add(survey.MaxPollingRound))
 
 	for age, want := range map[time.Duration]survey.Verdict{
 		survey.MaxPollingRound: survey.Healthy,
 		3 * time.Second:        NotObserved,
 		-time.Minute:           NotObserved, // The clock was set back.
 	} {
-		v := s.view(asked.Add(age), time.Minute)
+		v := s.View(asked.Add(age), time.Minute)
 		if v.Verdict != want {
 			t.Errorf("after %v, the verdict is %q, want %q", age, v.Verdict, want)
 		}
@@ -72,7 +72,7 @@ func TestTimeWithoutRoundsIsAGap(t *testing.T) {
 	// The round that the pause interrupts finds that its time is up.
 	s.now = s.now.Add(pause)
 	s.silence(1, 2)
-	s.update(survey.Assess(survey.Evidence{Asked: seen, Time: s.now, Answers: s.answers}), s.now)
+	s.Update(survey.Assess(survey.Evidence{Asked: seen, Time: s.now, Answers: s.answers}), s.now)
 	if got, want := describeView(s.currentView()), "unobserved unobserved unobserved"; got != want {
 		t.Errorf("after the pause:\n got %s\nwant %s", got, want)
 	}

@@ -17,7 +17,7 @@ type outage struct {
 }
 
 // trackOutage takes the current assessment, which held at the given time.
-func (m *model) trackOutage(at time.Time) {
+func (m *Model) trackOutage(at time.Time) {
 	if m.current.Leader != 0 {
 		// The leader may have been elected while the round was in progress.
 		m.endOutage(at.Add(PollInterval))
@@ -40,16 +40,16 @@ func (m *model) trackOutage(at time.Time) {
 	o.last = now
 }
 
-func (m *model) inOutage() bool { return len(m.outages) > 0 && m.outages[len(m.outages)-1].to == 0 }
+func (m *Model) inOutage() bool { return len(m.outages) > 0 && m.outages[len(m.outages)-1].to == 0 }
 
-func (m *model) endOutage(at time.Time) {
+func (m *Model) endOutage(at time.Time) {
 	if m.inOutage() {
 		m.outages[len(m.outages)-1].to = at.UnixMilli()
 	}
 }
 
 // addOutage adds to an election what the dashboard has seen of the outage that it ended, if there was one.
-func (m *model) addOutage(e *Election) {
+func (m *Model) addOutage(e *Election) {
 	for _, o := range m.outages {
 		if e.At < o.from || (o.to != 0 && e.At > o.to) {
 			continue

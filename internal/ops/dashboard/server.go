@@ -65,7 +65,7 @@ func (d *Dashboard) serveView(w http.ResponseWriter, r *http.Request) {
 
 	d.mu.Lock()
 	d.lastViewed = time.Now()
-	v := d.model.view(d.lastViewed, window)
+	v := d.model.View(d.lastViewed, window)
 	d.mu.Unlock()
 
 	// The view is a copy, so a slow browser does not hold the lock.

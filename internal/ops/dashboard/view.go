@@ -120,7 +120,7 @@ const (
 	linkUnknown = "unknown"
 )
 
-func (m *model) link(from, to *survey.Member) link {
+func (m *Model) link(from, to *survey.Member) link {
 	l := link{From: from.Member.String(), To: to.Member.String(), State: linkUp}
 	if from.IsStock() {
 		l.Route = survey.Rafthttp
@@ -149,8 +149,8 @@ func (m *model) link(from, to *survey.Member) link {
 	return l
 }
 
-// view returns the current state and the history of the given window before now.
-func (m *model) view(now time.Time, window time.Duration) *View {
+// View returns the current state and the history of the given window before now.
+func (m *Model) View(now time.Time, window time.Duration) *View {
 	a := m.current
 	from := now.Add(-window)
 	v := &View{
@@ -218,7 +218,7 @@ func (v *View) outdate(since time.Time) {
 }
 
 // allNotes returns the notes of the history, and those of the members' past findings.
-func (m *model) allNotes() []note {
+func (m *Model) allNotes() []note {
 	all := []note{}
 	for _, n := range m.notes {
 		all = append(all, *n)
@@ -233,7 +233,7 @@ func (m *model) allNotes() []note {
 	return all
 }
 
-func (m *model) memberView(x *survey.Member, from time.Time) memberView {
+func (m *Model) memberView(x *survey.Member, from time.Time) memberView {
 	h := m.members[x.Member]
 	v := memberView{
 		ID:       x.Member.String(),
@@ -286,7 +286,7 @@ func (m *model) memberView(x *survey.Member, from time.Time) memberView {
 }
 
 // failures returns the errors of the given endpoints that belong to no present or former member.
-func (m *model) failures() []string {
+func (m *Model) failures() []string {
 	all := []string{}
 	for _, answer := range m.current.Answers() {
 		isOwner := func(x *survey.Member) bool { return x.Endpoint == answer.Endpoint }
