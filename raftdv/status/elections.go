@@ -41,6 +41,19 @@ type Elections struct {
 	Elections       uint64        `json:"elections"`
 	FalseSuspicions uint64        `json:"false_suspicions"`
 	Last            *LastElection `json:"last,omitempty"`
+	// Transfers lists the latest transfers of leadership from or to this member, oldest first.
+	Transfers []Transfer `json:"transfers,omitempty"`
+}
+
+// A Transfer is a leader's order to a successor to campaign. It has succeeded if To is the leader of Term.
+type Transfer struct {
+	Term uint64          `json:"term"`
+	From fabric.MemberID `json:"from"`
+	To   fabric.MemberID `json:"to"`
+	// Reason is "operator", "shutdown", "priority", "distance" or "health". It may be empty at the successor,
+	// which can tell only the first two. Cause is that of the old leader, with the reason "health".
+	Reason string `json:"reason,omitempty"`
+	Cause  Cause  `json:"cause,omitempty"`
 }
 
 // Caution describes how the pause of a leader has raised a member's suspicion threshold. All durations

@@ -56,7 +56,8 @@ func (h *Health) BeginTransfer(now endpoint.Instant, status *raft.Status) (healt
 
 	transfer, ok := h.monitor.BeginTransfer(h.successors.choose(forHealth, h.peers.ids(), status))
 	if ok {
-		h.transfers.start(ownTransfer{successor: transfer.To, term: term, abortAt: h.now + transfer.Patience})
+		why := Motive{Reason: ForHealth, Cause: transfer.Cause}
+		h.transfers.start(ownTransfer{successor: transfer.To, term: term, motive: why, abortAt: h.now + transfer.Patience})
 	}
 	return transfer, ok
 }

@@ -105,7 +105,21 @@ func (p *Placement) advance() {
 		return
 	}
 
-	p.transfers.start(ownTransfer{successor: successor, term: v.Term, abortAt: p.now + patience, unhurried: true})
 	i := slices.IndexFunc(v.Peers, func(peer placement.Peer) bool { return peer.ID == successor })
-	p.out.Move = &Move{To: successor, Own: p.arbiter.Rank(p.cfg.Self), Successor: v.Peers[i].Rank}
+	move := &Move{To: successor, Own: p.arbiter.Rank(p.cfg.Self), Successor: v.Peers[i].Rank}
+	p.out.Move = move
+	p.transfers.start(ownTransfer{
+		successor: successor,
+		term:      v.Term,
+		motive:    move.motive(),
+		abortAt:   p.now + patience,
+		unhurried: true,
+	})
+}
+
+func (m *Move) motive() Motive {
+	if m.Successor.Priority > m.Own.Priority {
+		return Motive{Reason: ForPriority}
+	}
+	return Motive{Reason: ForDistance}
 }

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/core/placement"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
@@ -30,12 +31,16 @@ type Transfers struct {
 	chosenUntil time.Duration
 
 	own ownTransfer // zero unless one may have to be aborted
+
+	motive Motive // of the latest transfer for which raft has been asked
+	log    []LoggedTransfer
 }
 
 // An ownTransfer is one that the engine has decided on.
 type ownTransfer struct {
 	successor fabric.MemberID
 	term      uint64
+	motive    Motive
 	// Writes wait during a transfer, so it is aborted at abortAt, in case the successor hangs.
 	abortAt time.Duration
 	// ordered is set once the successor has been told to campaign. An unhurried transfer is then left to raft,
@@ -70,8 +75,10 @@ func (t *Transfers) request(successor fabric.MemberID, byOperator bool) {
 	t.own = ownTransfer{}
 
 	t.choice = 0
+	t.motive = Motive{Reason: ForShutdown}
 	if byOperator {
 		t.choice = successor
+		t.motive = Motive{Reason: ForOperator}
 	}
 	if t.choice == t.cfg.Self && t.arbiter != nil && t.arbiter.TrustedLeader() == t.cfg.Self {
 		t.noteChosen(t.arbiter.State().Term)
@@ -98,6 +105,7 @@ func (t *Transfers) isBusy(term uint64) bool {
 func (t *Transfers) start(own ownTransfer) {
 	t.choice = 0
 	t.own = own
+	t.motive = own.motive
 	t.askRaft(own.successor, own.term)
 }
 
@@ -112,6 +120,7 @@ func (t *Transfers) handOver(term uint64) {
 	t.arbiter.HandedOver()
 	if !t.isRequested() {
 		t.choice = 0
+		t.motive = Motive{Reason: ForHealth, Cause: health.ApplyStalled}
 		t.askRaft(successors[0], term)
 	}
 }
@@ -133,7 +142,11 @@ func (t *Transfers) received(m *raftpb.Message) {
 			t.request(sender(m), true)
 		}
 	case raftpb.MsgTimeoutNow:
-		if string(m.GetContext()) == chosenContext && t.arbiter != nil && t.arbiter.Claimant() == sender(m) {
+		if t.arbiter == nil || t.arbiter.Claimant() != sender(m) {
+			return
+		}
+		t.logOrder(m, t.motiveOfSender(m))
+		if string(m.GetContext()) == chosenContext {
 			t.noteChosen(m.GetTerm() + 1)
 		}
 	}
@@ -144,6 +157,7 @@ func (t *Transfers) outgoing(m *raftpb.Message) *raftpb.Message {
 	if m.GetType() != raftpb.MsgTimeoutNow {
 		return m
 	}
+	t.logOrder(m, t.motive)
 	t.own.ordered = addressee(m) == t.own.successor
 	if addressee(m) != t.choice {
 		return m
