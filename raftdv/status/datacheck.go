@@ -58,14 +58,28 @@ type DataCheckFinding struct {
 
 // String describes the finding and what to do about it.
 func (f *DataCheckFinding) String() string {
-	const advice = ". Save every member's data and compare it with 'raftdv diff'"
-	switch {
-	case f.Ended:
+	if f.Ended {
 		return "no longer true: " + f.Text
-	case f.Fault == DataDamaged:
-		return "DAMAGED: " + f.Text + ". " + strings.TrimSuffix(DamagedData.Advice(), ".")
-	case f.Fault == DataUnfit:
-		return "UNFIT: " + f.Text + advice + ". Then replace the member, or run 'raftdv overrule' if its data is right"
 	}
-	return "DIVERGED: " + f.Text + advice + " before you replace any member, because even a majority may be wrong"
+	return f.Summary() + ". " + strings.TrimSuffix(f.Advice(), ".")
+}
+
+// Summary describes the finding, without advice.
+func (f *DataCheckFinding) Summary() string {
+	if f.Fault == DataDamaged || f.Fault == DataUnfit {
+		return strings.ToUpper(string(f.Fault)) + ": " + f.Text
+	}
+	return "DIVERGED: " + f.Text
+}
+
+// Advice says what to do about the finding.
+func (f *DataCheckFinding) Advice() string {
+	const compare = "Save every member's data and compare it with 'raftdv diff'"
+	switch f.Fault {
+	case DataDamaged:
+		return DamagedData.Advice()
+	case DataUnfit:
+		return compare + ". Then replace the member, or run 'raftdv overrule' if its data is right."
+	}
+	return compare + " before you replace any member, because even a majority may be wrong."
 }

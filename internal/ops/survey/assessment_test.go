@@ -421,7 +421,7 @@ func TestUnfitMemberHasOneProblemThatSaysWhatToDo(t *testing.T) {
 	}}
 
 	problems := s.assess().Problems
-	if len(problems) != 1 || !strings.Contains(problems[0].Text(), "raftdv overrule") || problems[0].Runbook == "" {
+	if len(problems) != 1 || !strings.Contains(problems[0].Advice, "raftdv overrule") || problems[0].Runbook == "" {
 		t.Errorf("the problems are %+v", problems)
 	}
 }

@@ -86,6 +86,7 @@ func (a *Assessment) auditFindings(s *status.Member) (all []Problem) {
 			p.Title = fmt.Sprintf("%s is suspected (%s)", a.Name(r.Member), r.Verdict)
 			p.Past = age >= suspicionLifetime
 		}
+		adviseOnAudit(&p, &r)
 		all = append(all, p)
 	}
 	return all
@@ -101,10 +102,8 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 
 	for _, f := range dataCheckFindings(s) {
 		if f.Fault != status.DataDamaged || !damageIsShared {
-			p := Problem{Severity: Critical, Detail: f.String(), Time: f.Since}
-			if f.Fault == status.DataUnfit {
-				p.Runbook = status.RunbookURL + "#raftdvmemberunfit"
-			}
+			p := Problem{Severity: Critical, Detail: f.Summary(), Advice: f.Advice(), Time: f.Since}
+			p.Runbook = dataRunbooks[f.Fault]
 			if m := a.Member(f.Member); m != nil && !m.Running && f.Fault != status.DataDamaged {
 				p.Detail = f.Text
 				p.Advice = readLastMessage
@@ -116,6 +115,8 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 	if s.Order != nil {
 		for _, m := range s.Order.Mismatches {
 			p := Problem{Severity: Critical, Detail: "DIGESTS DIFFER: " + m.String(), Time: m.Time}
+			p.Advice = "Run 'raftdv trace' against every member immediately, and save the output."
+			p.Runbook = status.RunbookURL + "#raftdvorderdigestsdiffer"
 			add(m.Peer, "has another order", p)
 		}
 	}
