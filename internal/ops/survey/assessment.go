@@ -228,6 +228,7 @@ func (a *Assessment) CheckStop(name string) error {
 
 // named returns the members that have the given name or ID.
 func (a *Assessment) named(name string) []*Member {
+	name = Clip(name, MaxName)
 	return a.membersWhere(func(m *Member) bool { return m.Label() == name || m.Member.String() == name })
 }
 

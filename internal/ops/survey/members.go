@@ -41,6 +41,7 @@ type Member struct {
 
 	peerURLs []string
 	overdue  bool // only Evidence.Due shows that the member is behind
+	dissents bool // the member is behind because it names another leader, or none
 }
 
 // Member returns the member with the given ID, or nil.
@@ -62,6 +63,20 @@ func (m *Member) Follows() (leader fabric.MemberID, ok bool) {
 		return m.State.Health.Leader, true
 	}
 	return 0, false
+}
+
+// Has reports whether a problem concerns the member, alone or with others.
+func (m *Member) Has(p *Problem) bool {
+	isReporter := slices.Contains(p.scope.reporters, m.Member)
+	switch {
+	case p.Member != 0:
+		return p.Member == m.Member
+	case p.Kind == KindOrder:
+		return isReporter
+	case p.Kind == KindFinding:
+		return isReporter && m.Cause == status.DamagedData // Other reporters are mere witnesses.
+	}
+	return slices.Contains(p.scope.links, m.Member)
 }
 
 // IsStock reports whether the member has answered as stock etcd does. So does one with --dv-mode=off.
@@ -136,7 +151,9 @@ func (a *Assessment) judgeMembers() {
 	a.findLeader()
 	for _, m := range a.Members {
 		a.takeAccount(m)
-		m.Running = m.Err == nil || len(a.witnesses(m, heard)) > 0
+		stillHears := func(witness *Member) bool { return !witness.hasJustLost(m) }
+		m.Running = m.Err == nil || slices.ContainsFunc(a.witnesses(m, heard), stillHears)
+		m.RefusesClients = m.RefusesClients || (m.Running && a.isUnfit(m.Member))
 	}
 	for _, m := range a.Members {
 		a.judgeContact(m)
@@ -162,6 +179,39 @@ func (a *Assessment) judgeMembers() {
 		a.judgeLoss(m)
 	}
 	a.Working = len(a.voters(func(m *Member) bool { return m.Works }))
+}
+
+// hasJustLost reports whether m knows that another member has failed, although its account of that member does not
+// say so yet. A suspicion alone is too often false, but not if the connection has ended too, or if a majority has
+// replaced that member as the leader.
+func (m *Member) hasJustLost(other *Member) bool {
+	p := m.Peer(other)
+	if p == nil || !p.Suspected {
+		return false
+	}
+
+	e := m.State.Elections
+	wasReplaced := e != nil && e.Last != nil && e.Last.Term == e.Term && e.Last.Previous == other.Member
+	return p.ActiveSince == nil || wasReplaced
+}
+
+// MayShowHalfAChange reports whether a may differ from the previous assessment only because the members have
+// answered at different moments of a change of leader. Asking again a moment later tells.
+func (a *Assessment) MayShowHalfAChange(before *Assessment) bool {
+	leader := a.Member(a.Leader)
+	if leader == nil {
+		old := a.Member(before.Leader)
+		return old != nil && old.Replicates() && a.Working >= a.quorum()
+	}
+
+	// The parts of one member's answer are from different moments too.
+	if s := leader.State; s != nil && s.Health.Term == before.Term && a.Term > before.Term {
+		return before.Leader != 0
+	}
+	return slices.ContainsFunc(a.Members, func(m *Member) bool {
+		earlier := before.Member(m.Member)
+		return m.dissents && earlier != nil && earlier.Works
+	})
 }
 
 // commitIndex prefers the leader's word, so that one follower cannot make all others seem to be behind.
@@ -258,7 +308,7 @@ func (a *Assessment) judgeContact(m *Member) {
 		return
 	}
 
-	deaf := a.witnesses(m, unheard)
+	deaf := a.membersWhere(func(w *Member) bool { return w != m && (w.hears(m) == unheard || w.hasJustLost(m)) })
 	switch {
 	case a.IsUnstarted(m):
 		m.blame(status.Unreachable, fmt.Sprintf("it was added with the peer URLs %v, but has not started", m.peerURLs))
@@ -311,6 +361,7 @@ func (a *Assessment) progressOf(m *Member) (_ status.Cause, reason string) {
 	case a.Leader == 0:
 		return "", ""
 	case namesLeader && leader != a.Leader:
+		m.dissents = true
 		return Behind, "it does not follow the leader"
 	case !probed && m.KeepsUp() && m.Applied < a.evidence.Due:
 		m.overdue = true

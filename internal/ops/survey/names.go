@@ -14,11 +14,22 @@ const (
 	MaxName = 128
 )
 
+// The emoji of a region's flag is a black flag that is followed by tags, which are format characters.
+const (
+	blackFlag = '\U0001F3F4'
+	firstTag  = '\U000E0020'
+	lastTag   = '\U000E007F'
+)
+
 // Clip truncates an untrusted string to n bytes. It removes control characters, which a terminal would
-// obey, and format characters, such as those that reverse the direction of the text.
+// obey, and format characters, such as those that reverse the direction of the text. It keeps those that
+// are needed to spell a word or an emoji.
 func Clip(s string, n int) string {
+	var inFlag bool
 	s = strings.Map(func(r rune) rune {
-		if unicode.In(r, unicode.Cc, unicode.Cf) {
+		inFlag = r == blackFlag || (inFlag && r >= firstTag && r <= lastTag)
+		spells := inFlag || unicode.Is(unicode.Join_Control, r)
+		if !spells && unicode.In(r, unicode.Cc, unicode.Cf) {
 			return -1
 		}
 		return r
