@@ -29,6 +29,9 @@ const (
 	// maxAge is how long after the members were asked their answers count as the present state. It exceeds the
 	// length of any round during which this process has run.
 	maxAge = survey.MaxPollingRound + PollInterval/2
+	// maxHold is the age up to which an assessment stays on the page in place of one that may show a change of
+	// leader half done. It leaves the next round the time to end before maxAge.
+	maxHold = 3 * PollInterval / 2
 	// viewerTimeout is how long the page counts as open after a browser last fetched its data.
 	viewerTimeout = 3 * time.Second
 
@@ -169,7 +172,9 @@ func (d *Dashboard) poll(ctx context.Context) {
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.model.Update(a, time.Now())
+	if again := d.model.Update(a, time.Now()); again {
+		chans.Signal(d.pollNow)
+	}
 
 	// Learners refuse the call.
 	for _, m := range a.Members {

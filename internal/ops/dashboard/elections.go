@@ -2,10 +2,12 @@ package dashboard
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -20,6 +22,10 @@ type Election struct {
 	Term     uint64 `json:"term"`
 	Leader   string `json:"leader"`
 	Previous string `json:"previous"`
+	// Transfer is set if the previous leader has handed over, and Motive then says why, if that is known. Any other
+	// election with a previous leader counts as a failover.
+	Transfer bool   `json:"transfer"`
+	Motive   string `json:"motive"`
 	// Reason is why the previous leader was suspected.
 	Reason string `json:"reason"`
 	// Detection is the time from the last message of the previous leader to the start of the
@@ -81,9 +87,50 @@ func (m *Model) recordElection(a *Election) {
 	if compareReports(a, old) > 0 {
 		m.elections[i] = a
 	}
+	if !a.measured() {
+		a.Transfer = old.Transfer
+		a.Motive = old.Motive
+	}
 
 	// Only the worse report may know the previous leader.
 	m.elections[i].Previous = cmp.Or(m.elections[i].Previous, old.Previous, a.Previous)
+}
+
+// markTransfers marks the elections that the members report as transfers. One that was measured is none, because a
+// majority has suspected the leader, whatever that had intended.
+func (m *Model) markTransfers() {
+	for _, x := range m.current.Members {
+		if x.State == nil || x.State.Elections == nil {
+			continue
+		}
+
+		for _, t := range x.State.Elections.Transfers {
+			for _, e := range m.elections {
+				if e.Term == t.Term && e.Leader == m.text(t.To.String()) && !e.measured() {
+					e.Transfer = true
+					e.Previous = m.text(t.From.String())
+					e.Motive = cmp.Or(e.Motive, m.text(motive(&t)))
+				}
+			}
+		}
+	}
+}
+
+// motive returns a clause that says why leadership was transferred, or "" if t does not say.
+func motive(t *status.Transfer) string {
+	switch t.Reason {
+	case engine.ForOperator:
+		return "an operator asked for it"
+	case engine.ForShutdown:
+		return t.From.String() + " was shutting down"
+	case engine.ForPriority:
+		return t.To.String() + " has a higher priority"
+	case engine.ForDistance:
+		return t.To.String() + " is nearer to a majority"
+	case engine.ForHealth:
+		return fmt.Sprintf("%s was impaired (%s)", t.From, t.Cause)
+	}
+	return t.Reason
 }
 
 // compareReports orders two reports of one election by quality. It prefers the report with the most

@@ -132,6 +132,20 @@ type sample struct {
 	writes
 }
 
+// maxCountingGap is the longest time between two readings of a member's counters over which its writes are spread.
+// After a longer one, the curve might show writes during an outage.
+const maxCountingGap = 5 * PollInterval
+
+// spread distributes writes evenly over the time between from and the end of the last sample. The share of a time
+// without a sample is dropped, and the curve has a gap there.
+func spread(samples []sample, w writes, from time.Time) {
+	total := samples[len(samples)-1].to.Sub(from)
+	for i := len(samples) - 1; i >= 0 && samples[i].to.After(from); i-- {
+		s := &samples[i]
+		s.add(w, float64(s.to.Sub(s.from))/float64(total))
+	}
+}
+
 // A point aggregates consecutive samples. Times are in milliseconds, and Rate is in successful writes
 // per second.
 type point struct {
@@ -157,7 +171,7 @@ func sum(samples []sample) point {
 		Rate:   sanitize(w.succeeded() / took.Seconds()),
 		Mean:   sanitize(w.millis / w.count()),
 		P99:    w.quantile(0.99),
-		Failed: sanitize(w.failed),
+		Failed: math.Ceil(sanitize(w.failed)),
 	}
 }
 

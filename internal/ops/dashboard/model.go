@@ -46,8 +46,10 @@ type Model struct {
 
 type memberHistory struct {
 	spans  []span
-	server string  // the kind of server that last answered
-	writes *writes // its counters at sampledAt, or nil
+	server string // the kind of server that last answered
+	// writes holds its counters as of the sample that ended at countedAt, or nil.
+	writes    *writes
+	countedAt time.Time
 	// skew is how far its clock was ahead of the dashboard's when it last answered.
 	skew time.Duration
 	// process is the one that last answered while the leader of Model.lastLeaderTerm was seen.
@@ -113,12 +115,16 @@ func (m *Model) text(s string) string {
 // isRecent reports whether something that held at the given time counts as holding now.
 func isRecent(at, now time.Time) bool { return now.Round(0).Sub(at.Round(0)).Abs() <= maxAge }
 
-// Update takes the assessment of a polling round that has just ended.
-func (m *Model) Update(a *survey.Assessment, now time.Time) {
+// Update takes the assessment of a polling round that has just ended. It may ignore the assessment, and then
+// reports that the members should be asked again soon.
+func (m *Model) Update(a *survey.Assessment, now time.Time) (again bool) {
 	// This process has not run during a part of the round, so the members may only seem to have been silent.
 	at := a.Asked()
 	if !isRecent(at, now) {
-		return
+		return true
+	}
+	if now.Sub(m.observedAt) < maxHold && a.MayShowHalfAChange(m.current) {
+		return true
 	}
 
 	m.noteGap(at)
@@ -137,11 +143,13 @@ func (m *Model) Update(a *survey.Assessment, now time.Time) {
 
 	m.updateMembers(before, at)
 	m.updateElections(at)
+	m.markTransfers()
 	m.trackOutage(at)
 	m.track(at)
 	if at.Sub(m.sampledAt) >= PollInterval {
 		m.addSample(at)
 	}
+	return false
 }
 
 // unobservedSince returns when the next round was due, if the current assessment no longer holds at the given time.
@@ -291,20 +299,23 @@ func (m *Model) updateElections(at time.Time) {
 
 // addSample records the writes of all members since the previous sample.
 func (m *Model) addSample(at time.Time) {
-	s := sample{from: m.sampledAt, to: at}
-	var hasData bool
+	isAdded := false
 	for _, x := range m.current.Members {
-		h := m.members[x.Member]
-		before := h.writes
-		h.writes = writesIn(x.Metrics)
-		if before != nil && h.writes != nil {
-			s.add(h.writes.since(*before), 1)
-			hasData = true
+		counters := writesIn(x.Metrics)
+		if counters == nil {
+			continue
 		}
-	}
 
-	if hasData {
-		m.samples = keepLast(append(m.samples, s), maxSamples)
+		h := m.members[x.Member]
+		if h.writes != nil && at.Sub(h.countedAt) <= maxCountingGap {
+			if !isAdded {
+				m.samples = keepLast(append(m.samples, sample{from: m.sampledAt, to: at}), maxSamples)
+				isAdded = true
+			}
+			spread(m.samples, counters.since(*h.writes), h.countedAt)
+		}
+		h.writes = counters
+		h.countedAt = at
 	}
 	m.sampledAt = at
 }

@@ -134,7 +134,7 @@ func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 			want: healthy,
 		},
 		"resolved problem stays in the history": {
-			do:   func(s *fixture) { s.loseLeader(2 * PollInterval) },
+			do:   func(s *fixture) { s.loseLeader(3 * PollInterval) },
 			want: healthy + " | m1: behind: it does not follow the leader",
 		},
 		"a member is removed": {

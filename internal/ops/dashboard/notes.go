@@ -11,6 +11,7 @@ import (
 
 // minNoteDuration is the duration below which a problem is not kept in the history. Short ones are normal,
 // because members are not polled at exactly the same time and a starting member needs a moment to connect.
+// That does not apply to findings and critical problems.
 const minNoteDuration = 3 * PollInterval / 2
 
 const (
@@ -22,13 +23,16 @@ const (
 
 const gapText = "the cluster was not observed"
 
-// A note describes a current or past problem or event.
+// A note is an entry of the history: a current or past problem, or an event.
 type note struct {
 	problem  survey.Problem // its title identifies an ongoing problem even if the text changes
 	reported time.Time      // identifies a member's event, by its time on that member's clock
 	Kind     survey.Kind    `json:"kind"`
 	Text     string         `json:"text"`
-	Critical bool           `json:"critical"`
+	// These fields are those of the problem, if there is one.
+	Severity survey.Severity `json:"severity"`
+	Advice   string          `json:"advice"`
+	Runbook  string          `json:"runbook"`
 	// From and To are Unix times in milliseconds. To is zero until the problem is seen to have ended, and
 	// equals From for an instantaneous event.
 	From int64 `json:"from"`
@@ -107,7 +111,21 @@ func (m *Model) track(now time.Time) {
 	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
 		return n.To == 0 && !shown[n.problem.Title] && !m.settle(n, now)
 	})
+
+	for _, p := range m.current.Problems {
+		if p.Past && !m.hasNoted(&p) {
+			m.notes = append(m.notes, new(noteOf(p, now)))
+		}
+	}
 	m.trimNotes()
+}
+
+// hasNoted reports whether the history covers a past problem. The time of that problem varies a little between
+// rounds, because each converts it from a member's clock.
+func (m *Model) hasNoted(p *survey.Problem) bool {
+	return slices.ContainsFunc(m.notes, func(n *note) bool {
+		return n.problem.Title == p.Title && (n.To == 0 || n.To >= p.Time.Add(-maxAge).UnixMilli())
+	})
 }
 
 // settle updates the note of a problem that the current assessment lacks, and reports whether it is worth keeping.
@@ -119,9 +137,8 @@ func (m *Model) settle(n *note, now time.Time) (keep bool) {
 		n.To = now.UnixMilli()
 	}
 
-	// The members remember their past findings.
-	if n.Kind == survey.KindFinding {
-		return !isOver
+	if n.Kind == survey.KindFinding || n.Severity == survey.Critical {
+		return true
 	}
 	lasted := seen.Sub(time.UnixMilli(n.From)) + min(now.Sub(seen), PollInterval)
 	return lasted >= minNoteDuration
@@ -133,11 +150,13 @@ func noteOf(p survey.Problem, now time.Time) note {
 		problem:  p,
 		Kind:     p.Kind,
 		Text:     p.Text(),
-		Critical: p.Severity == survey.Outage || p.Severity == survey.Critical,
+		Severity: p.Severity,
+		Advice:   p.Advice,
+		Runbook:  p.Runbook,
 		From:     now.UnixMilli(),
 		Seen:     now.UnixMilli(),
 	}
-	if p.Kind == survey.KindFinding {
+	if !p.Time.IsZero() {
 		n.From = p.Time.UnixMilli()
 	}
 	if p.Past {

@@ -19,8 +19,13 @@ const (
 	sampleTTL = 4 * PollInterval
 )
 
-// NotObserved is the verdict while the latest assessment is too old to count as the present state.
-const NotObserved survey.Verdict = "not observed"
+// The dashboard has two verdicts of its own.
+const (
+	// NotObserved means that the latest assessment is too old to count as the present state.
+	NotObserved survey.Verdict = "not observed"
+	// Unconfirmed means that no majority is known to work, or to have failed. Only a write would tell.
+	Unconfirmed survey.Verdict = "unconfirmed"
+)
 
 // A View is the data that the page renders. Times are in milliseconds. Members are referred to by
 // ID, except in texts and elections, which use their names.
@@ -35,7 +40,7 @@ type View struct {
 	Leader   string `json:"leader"`
 	Term     uint64 `json:"term"` // zero if no member responds
 	// These fields are those of a [survey.Assessment]. Verdict is empty until the first round has ended, and
-	// may also be NotObserved.
+	// may also be NotObserved or Unconfirmed. Problems has only the current ones.
 	Verdict      survey.Verdict   `json:"verdict"`
 	Voters       int              `json:"voters"`
 	Working      int              `json:"working"`
@@ -61,6 +66,8 @@ type memberView struct {
 	Server   string `json:"server"`
 	Endpoint string `json:"endpoint"`
 	Spans    []span `json:"spans"`
+	// Problems holds the indices of the member's problems in View.Problems.
+	Problems []int `json:"problems"`
 	// Health may be known although the member does not respond.
 	Health healthView `json:"health"`
 	// Error explains why the member does not respond. If it is set, the fields below are empty.
@@ -77,10 +84,9 @@ type memberView struct {
 
 // A healthView describes the health of a member.
 type healthView struct {
-	// Cause is empty if nothing is wrong.
-	Cause  status.Cause `json:"cause"`
-	Detail string       `json:"detail"`
-	Works  bool         `json:"works"`
+	// Cause is a short label for the map. A member without one may still have problems.
+	Cause status.Cause `json:"cause"`
+	Works bool         `json:"works"`
 	// Measured reports whether the fields below are current. Sync is in milliseconds.
 	Measured       bool    `json:"measured"`
 	Sync           float64 `json:"sync"`
@@ -168,11 +174,11 @@ func (m *Model) View(now time.Time, window time.Duration) *View {
 		Features:     a.FeatureLine(),
 		LeaderReason: a.LeaderReason,
 		Failures:     m.failures(),
-		Notes:        m.allNotes(),
 		Points:       points(m.samples, from, window/maxPoints),
 
 		// The page's scripts expect arrays, and a nil slice is encoded as null.
-		Problems:  append([]survey.Problem{}, a.Problems...),
+		Problems:  []survey.Problem{},
+		Notes:     []note{},
 		Members:   []memberView{},
 		Links:     []link{},
 		Elections: []Election{},
@@ -181,8 +187,21 @@ func (m *Model) View(now time.Time, window time.Duration) *View {
 		v.Recent = new(sum(m.samples[max(0, n-recentSamples):]))
 	}
 
+	if a.Verdict == survey.Degraded && a.Working <= a.Voters/2 {
+		v.Verdict = Unconfirmed
+	}
+
+	for _, p := range a.Problems {
+		if !p.Past {
+			v.Problems = append(v.Problems, p)
+		}
+	}
+	for _, n := range m.notes {
+		v.Notes = append(v.Notes, *n)
+	}
+
 	for _, x := range a.Members {
-		v.Members = append(v.Members, m.memberView(x, from))
+		v.Members = append(v.Members, m.memberView(x, v.Problems, from))
 		for _, to := range a.Members {
 			if to != x {
 				v.Links = append(v.Links, m.link(x, to))
@@ -191,6 +210,11 @@ func (m *Model) View(now time.Time, window time.Duration) *View {
 	}
 
 	for _, e := range m.elections {
+		// An event can be ahead of the polls, and the rest of the view still has the previous leader.
+		if a.Leader != 0 && e.Term > a.Term {
+			break
+		}
+
 		shown := *e
 		shown.Steps = append([]electionStep{}, e.Steps...)
 		m.addOutage(&shown)
@@ -217,23 +241,7 @@ func (v *View) outdate(since time.Time) {
 	}
 }
 
-// allNotes returns the notes of the history, and those of the members' past findings.
-func (m *Model) allNotes() []note {
-	all := []note{}
-	for _, n := range m.notes {
-		all = append(all, *n)
-	}
-	for _, p := range m.current.Problems {
-		if p.Past {
-			all = append(all, noteOf(p, p.Time))
-		}
-	}
-
-	slices.SortStableFunc(all, func(a, b note) int { return cmp.Compare(a.From, b.From) })
-	return all
-}
-
-func (m *Model) memberView(x *survey.Member, from time.Time) memberView {
+func (m *Model) memberView(x *survey.Member, problems []survey.Problem, from time.Time) memberView {
 	h := m.members[x.Member]
 	v := memberView{
 		ID:       x.Member.String(),
@@ -242,9 +250,9 @@ func (m *Model) memberView(x *survey.Member, from time.Time) memberView {
 		Learner:  x.Learner,
 		Server:   h.server,
 		Endpoint: survey.Clip(x.Endpoint, survey.MaxText),
+		Problems: []int{},
 		Health: healthView{
 			Cause:          x.Cause,
-			Detail:         x.Reason,
 			Works:          x.Works,
 			Measured:       x.HasProgress(),
 			Sync:           sanitize(x.Sync),
@@ -260,6 +268,11 @@ func (m *Model) memberView(x *survey.Member, from time.Time) memberView {
 	}
 	if x.Err != nil {
 		v.Error = m.text(x.Err.Error())
+	}
+	for i := range problems {
+		if x.Has(&problems[i]) {
+			v.Problems = append(v.Problems, i)
+		}
 	}
 
 	// Begin with the span that covers the start of the window.

@@ -1,8 +1,9 @@
 // The summary and the cards that consist mainly of text.
 
 import {html, svg} from "./dom.js"
-import {roles, age, bytes, count, describe, latency, moment, nameOf, number, outage, tone, took} from "./format.js"
+import {roles, age, bytes, count, describe, latency, moment, nameOf, number, outage, took} from "./format.js"
 import {label, via} from "./labels.js"
+import {advice, headlined, illness, notes, problemOnCard, problemsOf, sentence} from "./problems.js"
 
 // maxProblems is the number of problems that the summary lists after the first, until the user asks for all.
 const maxProblems = 2
@@ -12,16 +13,12 @@ const reasons = {closed: "its connections closed", silence: "it was silent", sta
 const verdicts = {
   healthy: {level: "good", word: "Healthy"},
   degraded: {level: "warn", word: "Degraded"},
+  unconfirmed: {level: "warn", word: "Quorum unconfirmed"},
   unavailable: {level: "bad", word: "Unavailable"},
   unknown: {level: "bad", word: "Unknown"},
 }
 export const notObserved = "not observed"
 const signs = {good: "✓ ", warn: "▲ ", bad: "✕ ", idle: ""}
-
-// sentence capitalizes a clause, unless it begins with the name of a member.
-function sentence(view, text) {
-  return view.members.some(m => m.name == text.split(/[ ,:]/)[0]) ? text : text[0].toUpperCase() + text.slice(1)
-}
 
 // verdict summarizes the cluster's health. Its level is good, warn, bad or idle, and cause is the problem behind it.
 export function verdict(view) {
@@ -29,20 +26,15 @@ export function verdict(view) {
   if (view.verdict == notObserved) return {level: "idle", word: "Not observed", headline: `Nothing is known since ${moment(view.observed, view.now)}`}
 
   const {level, word} = verdicts[view.verdict]
-  if (view.verdict == "healthy") return {level, word, headline: `${nameOf(view, view.leader)} is the leader`}
-
-  const cause = view.problems[0]
+  const cause = headlined(view)
+  if (!cause) return {level, word, headline: `${nameOf(view, view.leader)} is the leader`}
   return {level: cause.severity == "critical" ? "bad" : level, word, headline: sentence(view, cause.title), cause}
 }
 
-const advice = p => p?.advice && html("p.advice", {key: "advice"}, html("b", null, "What to do: "), p.advice, " ",
-  p.runbook && html("a", {href: p.runbook, target: "_blank", rel: "noreferrer"}, "Runbook"))
-
 export function summary(view, ui) {
   const {level, word, headline, cause} = verdict(view)
-  const silent = view.verdict == "unknown" ? view.members.map(m => `${m.name}: ${m.error}`) : []
   const current = view.verdict != notObserved
-  const others = !current ? [] : [...view.problems.filter(p => p != cause && !p.past).map(p => p.title), ...view.failures, ...silent]
+  const others = !current ? [] : [...view.problems.filter(p => p != cause).map(p => p.title), ...view.failures]
   const hidden = others.length - maxProblems
   const calm = view.members.length > 1 ? `All members follow it in term ${view.term}.` : "It is the only member."
 
@@ -66,7 +58,7 @@ function tiles(view) {
   const tile = (name, value, detail) =>
     html("div.tile", null, html("dt", null, name), html("dd.value", null, value), html("dd", null, detail))
   const known = view.verdict != "unknown" && view.verdict != notObserved
-  const last = view.elections.findLast(e => e.previous) // A cluster's first election replaces no leader.
+  const last = view.elections.findLast(e => e.previous && !e.transfer) // A cluster's first election replaces no leader.
   const recent = known ? view.recent : null
   const failing = view.verdict == "unavailable"
   const writing = !failing && recent?.rate > 0
@@ -74,12 +66,13 @@ function tiles(view) {
 
   // The dashboard writes nothing, and only a write shows whether the disk of a stock member works.
   const untested = !writing && !failing && view.members.some(m => m.server == "stock etcd")
-  const tolerance = view.leader ? view.tolerance + (untested ? ", unless a disk hangs" : "")
+  const unconfirmed = view.verdict == "unconfirmed"
+  const tolerance = view.leader && !unconfirmed ? view.tolerance + (untested ? ", unless a disk hangs" : "")
     : `${Math.floor(view.voters / 2) + 1} are needed`
 
   return html("dl.tiles", null,
     !known ? tile("Voters working", "–", "unknown")
-      : tile("Voters working", `${view.working} of ${view.voters}`, tolerance),
+      : tile("Voters working", `${unconfirmed ? "≥ " : ""}${view.working} of ${view.voters}`, tolerance),
     tile("Last failover", last && outage(last) || "–",
       last ? `${outage(last) ? "" : "not timed, "}${age(view.now - last.at)} ago` : "none seen"),
     tile("Commit latency", writing ? latency(recent.mean) : "–", writing ? `p99 ${latency(recent.p99)}` : none),
@@ -96,28 +89,26 @@ const orderFacts = (view, o) => !o ? [] : [
   ["Digests", `${count(o.comparisons, "comparison")}, ${o.mismatches ? `different at ${count(o.mismatches, "peer")}` : "no mismatch"}`],
 ]
 
-// health shows a member's cause, its measurements, and what to do.
+// health shows a member's problems and its measurements.
 function health(view, m) {
-  const h = m.health
-  const problem = view.problems.find(p => p.kind == "member" && p.member == m.id)
-  const draining = h.refusesClients ? " (it refuses clients)" : " (clients should use another member)"
+  const h = m.health, problems = problemsOf(view, m), ill = illness(view, m)
+  const clients = h.refusesClients ? "it refuses clients" : ill && h.draining && "clients should use another member"
   return html("div.health", null,
-    h.cause && html("p", null, html("b.cause", null, `${h.works ? "▲" : "✕"} ${h.cause}`), h.detail),
-    h.measured && html("p.quiet", null, !h.cause && html("span.calm", null, "✓ running, "),
-      `sync ${h.sync ? latency(h.sync) : "–"}, lag ${number(h.lag)}`,
-      h.draining && (h.cause || h.refusesClients) && [", ", html("b", null, "draining"), draining]),
-    problem != view.problems[0] && advice(problem))
+    problems.map(p => problemOnCard(view, m, p)),
+    !problems.length && m.error && html("p", null, m.error),
+    h.measured && html("p.quiet", {key: "figures"}, !ill && !h.cause && html("span.calm", null, "✓ running, "),
+      `sync ${h.sync ? latency(h.sync) : "–"}, lag ${number(h.lag)}`, clients && [", ", html("b", null, clients)]))
 }
 
 export function members(view, ui) {
   return html("ul.members", null, view.members.map(m => {
-    const {sign, word} = roles[m.role], open = ui.member == m.id
-    return html(m.health.cause && m.role != "unobserved" ? `li.ill.${tone(m.health)}` : "li", {key: m.id},
+    const {sign, word} = roles[m.role], open = ui.member == m.id, since = m.spans.at(-1).from
+    return html(`li${illness(view, m)}`, {key: m.id},
       html("button.row.member", {type: "button", "data-member": m.id, "aria-expanded": open},
         html("b", null, m.name),
         html(`span.role.${m.role}`, null, `${sign} ${word}`),
         html("span.quiet", null, [m.server, m.learner && m.role != "learner" && "learner"].filter(Boolean).join(", ")),
-        html("span.quiet.last", null, `for ${m.spans.at(-1).from - view.began < 2500 ? "≥ " : ""}${age(view.now - m.spans.at(-1).from)}`)),
+        html("span.quiet.last", null, `for ${since - view.began < 2500 && m.role != "unobserved" ? "≥ " : ""}${age(view.now + view.age - since)}`)),
       m.role != "unobserved" && health(view, m),
       open && facts([
         ["ID", m.id], ["Client URL", m.endpoint], ["Error", m.error], ["Version", m.version], ["Running for", m.started && age(view.now - m.started)],
@@ -158,52 +149,37 @@ function election(view, e, open, longest) {
     html("button.row.election", {type: "button", "data-election": e.term, "aria-expanded": open},
       html("b", null, e.previous && e.previous != e.leader ? `${e.previous} → ${e.leader}` : e.leader),
       html("span.quiet", null, `term ${e.term}${e.rise ? ` (+${e.rise})` : ""}, ${moment(e.at, view.now)}`),
-      outage(e) ? html("span.last", null, html("b", null, outage(e)), took(e) > 0 && `, ${count(e.rounds, "round")}`) : html("span.quiet.last", null, "not timed"),
+      e.transfer ? html("span.last", null, "transfer")
+        : outage(e) ? html("span.last", null, html("b", null, outage(e)), took(e) > 0 && `, ${count(e.rounds, "round")}`) : html("span.quiet.last", null, "not timed"),
+      e.motive && html("span.quiet.motive", null, `because ${e.motive}`),
       took(e) > 0 && svg("svg", {height: 12, "aria-hidden": true},
         svg("rect.detection", {y: 3, height: 6, width: share(e.detection)}), svg("rect.voting", {y: 1, height: 10, x: share(e.detection), width: share(e.duration)}),
         e.steps.filter(s => s.round).map(s => svg("rect.round", {x: share(s.at), width: 2, height: 12})))),
     open && html("div.steps", null, e.outage > 0 && html("p", null, `The dashboard has seen no leader for ${latency(e.outage)} before this election.`), !took(e)
-      ? html("p", null, "This election was not timed. It was either a leadership transfer or an ordinary raft election, as at cluster startup or with stock members.")
+      ? html("p", null, e.transfer ? `${e.previous} has handed leadership over to ${e.leader}. That is no failover.`
+        : "This election was not timed, as at cluster startup. Stock members and earlier releases do not report whether leadership was transferred.")
       : [html("p", null, `${latency(e.detection)} until a majority ${e.previous ? `suspected ${e.previous}` : "knew that there was no leader"}${reasons[e.reason] ? ` (${reasons[e.reason]})` : ""}, ` +
           `${latency(e.duration)} more until ${e.leader} was elected.${e.steps.length ? ` Events as seen by ${e.reporter}:` : ""}`),
         facts(e.steps.map(s => [`+${latency(s.at)}`, s.round ? html("b", null, s.text) : s.text.replace("this member", () => e.reporter)]))]))
 }
 
-const suspicious = n => ["suspicion", "finding"].includes(n.kind)
+// A suspicion is an event of the failure detector. It is no problem of the cluster, and so no incident.
+const suspicious = n => n.kind == "suspicion"
 
 export function suspicions(view) {
-  const stock = view.members.filter(m => m.server && m.server != "etcd-dv")
-  const names = all => all.map(m => m.name).join(", ")
+  const stock = view.members.filter(m => m.server && m.server != "etcd-dv"), all = view.notes.filter(suspicious)
   const unknown = !view.term || view.verdict == notObserved
   const silent = unknown || stock.length == view.members.length
   return [
     html("h2", null, "Suspicions"),
-    !silent && !view.notes.some(n => suspicious(n) && !n.to) && html("p.calm", null, "✓ No member is reported as Byzantine, damaged or rolled back."),
-    stock.length > 0 && html("p.quiet", null, `No information from ${names(stock)}: stock etcd's transport does not report suspicions.`),
+    !silent && !all.length && html("p.calm", null, "✓ The failure detector reports no false suspicion."),
+    stock.length > 0 && html("p.quiet", null, `No information from ${stock.map(m => m.name).join(", ")}: stock etcd's transport does not report suspicions.`),
     unknown && html("p.quiet", null, "Unknown while no member is observed."),
-    notes(view, view.notes.filter(suspicious)),
+    notes(view, all),
   ]
 }
 
 export function incidents(view) {
   const all = view.notes.filter(n => !suspicious(n))
   return [html("h2", null, "Incidents"), notes(view, all), !all.length && view.verdict != notObserved && html("p.calm", null, `✓ No problem has lasted longer than 1.5 s since ${moment(view.began, view.now)}.`)]
-}
-
-// course says what is known about the duration of a note.
-function course(n, now) {
-  if (n.kind == "gap") return `, for ${age(n.to - n.from)}`
-  if (n.unobserved) return `, last seen at ${moment(n.seen, now)}, ${n.to ? `over by ${moment(n.to, now)}` : "not known to be over"}`
-
-  const doubt = n.interrupted ? ", but not observed throughout" : ""
-  return !n.to ? `, ongoing for ${age(now - n.from)}${doubt}` : n.to > n.from ? `, resolved after ${age(n.to - n.from)}${doubt}` : ""
-}
-
-// notes lists open problems first, and otherwise the newest first.
-function notes(view, all) {
-  const rank = n => n.to ? 0 : n.unobserved ? 1 : 2
-  const item = n => html(`li.${n.to ? "over" : n.critical ? "bad" : "warn"}`, null,
-    html("span.sign", {"aria-hidden": true}, n.to ? "○" : n.unobserved ? "?" : n.critical ? "✕" : "▲"), html("span", null, n.text),
-    html("small", null, moment(n.from, view.now) + course(n, view.now)))
-  return html("ul.notes.scroll", {key: "notes", tabindex: all.length > 4 ? 0 : null}, all.toReversed().sort((a, b) => rank(b) - rank(a)).map(item))
 }

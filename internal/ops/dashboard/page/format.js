@@ -7,7 +7,7 @@ export const roles = {
   leaderless: {sign: "!", word: "sees no leader"},
   running: {sign: "?", word: "running"},
   down: {sign: "✕", word: "down"},
-  unknown: {sign: "?", word: "no response"},
+  unknown: {sign: "?", word: "no status"},
   added: {sign: "+", word: "not started"},
   unobserved: {sign: "…", word: "not observed"},
 }
@@ -36,9 +36,6 @@ export function age(ms) {
 export const bytes = n => n < 2 ** 20 ? `${number(n / 2 ** 10)} KiB` : n < 2 ** 30 ? `${number(n / 2 ** 20)} MiB` : `${number(n / 2 ** 30)} GiB`
 
 export const nameOf = (view, id) => view.members.find(m => m.id == id)?.name ?? id
-
-// tone returns the class of a member's cause: bad if the member does not count toward a quorum, and otherwise warn.
-export const tone = health => health.works ? "warn" : "bad"
 
 // took returns how long the cluster had no leader during an election, or 0 if that was not measured.
 export const took = e => e.detection + e.duration

@@ -21,13 +21,18 @@ let latest, requested, view, expiry
 let lost = false, refused = false
 
 // current returns the latest view, or says that it is out of date. Waiting for a fetch must not prolong a verdict.
+// The field age says how long ago an outdated view was fetched.
 function current() {
-  const expired = lost || Date.now() - requested >= latest?.validFor
-  if (!expired || !latest?.verdict) return latest
+  if (!latest) return latest
+  const age = Date.now() - requested
+  if (!latest.verdict || (!lost && age < latest.validFor)) return {...latest, age: 0}
+
+  const outdate = m => m.role == "unobserved" ? m : {...m, role: "unobserved", spans: [...m.spans, {from: latest.now, role: "unobserved"}]}
   return {
     ...latest,
+    age,
     verdict: cards.notObserved,
-    members: latest.members.map(m => ({...m, role: "unobserved"})),
+    members: latest.members.map(outdate),
     notes: latest.notes.map(n => ({...n, unobserved: n.unobserved || !n.to})),
   }
 }
@@ -42,7 +47,7 @@ function draw() {
   if (icon.href != image) icon.href = image
   document.body.classList.toggle("outdated", lost || outdated)
   document.body.classList.toggle("empty", !view?.members.length)
-  show("live", lost ? `✕ offline${view ? ` for ${age(Date.now() - requested)}` : ""}` : outdated ? "✕ out of date" : view?.verdict && "● live")
+  show("live", lost ? `✕ offline${view ? ` for ${age(view.age)}` : ""}` : outdated ? "✕ out of date" : view?.verdict && "● live")
   drawBanner()
   if (!view) return
   if (!view.members.some(m => m.id == ui.member)) ui.member = null

@@ -1,8 +1,9 @@
 // Draws the members on a ring, with an arrow for each direction of each link.
 
 import {html, svg} from "./dom.js"
-import {roles, describe, tone} from "./format.js"
+import {roles, describe} from "./format.js"
 import {label, via} from "./labels.js"
+import {illness} from "./problems.js"
 
 export function map(view, ui, width) {
   const n = view.members.length, height = n > 5 ? 340 : 290, size = n > 6 ? 17 : n > 4 ? 21 : 25
@@ -48,7 +49,7 @@ function relay(view, l, places) {
 
 function node(view, m, ui, {x, y}, size, height) {
   const cause = m.role != "unobserved" && m.health.cause, {sign} = roles[m.role], word = cause || roles[m.role].word, first = y < height / 2 - 1 ? -size - 22 : size + 18
-  return svg(`g.node.${m.role}${cause ? `.ill.${tone(m.health)}` : ""}`, {
+  return svg(`g.node.${m.role}${illness(view, m)}`, {
     transform: `translate(${x} ${y})`, key: m.id, "data-member": m.id, tabindex: 0, role: "button", "aria-pressed": ui.member == m.id, "aria-label": `${m.name}, ${word}`,
   },
     svg("circle.halo", {r: size + 5}),

@@ -61,12 +61,12 @@ function elections({view, x, width}, begin, bottom) {
   let free = width + 8
   return view.elections.filter(e => e.at > begin).reverse().map((e, i, all) => {
     const rise = e.rise > e.rounds ? `, term +${e.rise}` : ""
-    const labels = took(e) ? [`${outage(e)}, ${count(e.rounds, "round")}${rise}`, outage(e)] : [outage(e) || `term ${e.term}`]
+    const labels = e.transfer ? ["transfer"] : took(e) ? [`${outage(e)}, ${count(e.rounds, "round")}${rise}`, outage(e)] : [outage(e) || `term ${e.term}`]
     const at = x(e.at), extent = text => 6.8 * text.length + 10
     const after = labels.find(l => at + extent(l) < free - 8), text = after ?? labels.find(l => at - extent(l) > (all[i + 1] ? x(all[i + 1].at) + 8 : 0))
     free = text && !after ? at - extent(text) : at
-    return svg("g.flag", {"data-election": e.term}, svg("title", null, `${e.leader} was elected in term ${e.term}: ${labels[0]}`),
-      svg("path.stem", {d: `M${at} 14V${bottom}`}), svg("path.pin", {d: `M${at} 5l6 6l-6 6l-6 -6z`}),
+    return svg(e.transfer ? "g.flag.transfer" : "g.flag", {"data-election": e.term}, svg("title", null, `${e.leader} was elected in term ${e.term}: ${labels[0]}${e.motive && `, because ${e.motive}`}`),
+      svg("path.stem", {d: `M${at} 14V${bottom}`}), svg("path.pin", {d: e.transfer ? `M${at - 4} 5l10 6l-10 6z` : `M${at} 5l6 6l-6 6l-6 -6z`}),
       text && svg(after ? "text" : "text.end", {x: at + (after ? 10 : -10), y: 15}, text))
   })
 }
