@@ -97,7 +97,7 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 
 	check(t, old.Empty())
 	check(t, old.Restart(t.Context()))
-	p.waitForText("#suspicions .over", old.Name+" was rolled back")
+	p.waitForText("#incidents .over", old.Name+" was rolled back")
 	p.waitForText(".pill", "Healthy")
 	p.waitForText("#incidents .over", old.Name+": unreachable")
 	p.waitForLatencyCurve(8)

@@ -31,10 +31,15 @@ type stage struct {
 func newStage(t *testing.T) *stage {
 	c := newCluster(t, cluster.Config{})
 	d := start(t, dashboard.Config{Client: firstEndpoint(c)})
-	s := &stage{tab: tab{browser.Start(t)}}
-	s.view = await(t, d, "health", func(v *dashboard.View) bool { return v.Verdict == survey.Healthy })
-	s.view.ValidFor = 1e6
+	view := await(t, d, "health", func(v *dashboard.View) bool { return v.Verdict == survey.Healthy })
 	c.Close()
+	return stageView(t, d, view)
+}
+
+// stageView shows a healthy view in the page that d serves.
+func stageView(t *testing.T, d *dashboard.Dashboard, view *dashboard.View) *stage {
+	s := &stage{tab: tab{browser.Start(t)}, view: view}
+	s.view.ValidFor = 1e6
 
 	mux := http.NewServeMux()
 	mux.Handle("/", httputil.NewSingleHostReverseProxy(must(url.Parse(d.URL()))(t)))

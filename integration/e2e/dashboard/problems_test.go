@@ -1,0 +1,290 @@
+//go:build long
+
+package dashboard
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/dashboard"
+	"github.com/raftdv/dv/internal/ops/survey"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// A script makes up the answers of three members, of which the first leads, and passes them to a dashboard's model.
+type script struct {
+	model  *dashboard.Model
+	now    time.Time
+	states []status.Member
+	silent []int
+	// added is a problem that the survey does not know yet.
+	added *survey.Problem
+}
+
+// The names are not to be capitalized, split or taken for markup.
+var scriptNames = []string{"m1", "db 👩\u200d💻", "<b>x</b>"}
+
+func scriptID(i int) fabric.MemberID { return 0xabcdef0123456780 + fabric.MemberID(i) }
+
+func newScript() *script {
+	s := &script{now: time.Now()}
+	s.model = dashboard.NewModel(s.now)
+	s.heal()
+	return s
+}
+
+func (s *script) heal() {
+	*s = script{model: s.model, now: s.now}
+	for i := range scriptNames {
+		state := status.Member{Member: scriptID(i), Cluster: "1", Health: &status.Health{Term: 2, Leader: scriptID(0)}}
+		for j, name := range scriptNames {
+			state.Health.Members = append(state.Health.Members, status.MemberHealth{Member: scriptID(j), Name: name})
+			state.Peers = append(state.Peers, status.Peer{Member: scriptID(j), Route: "udp"})
+		}
+		s.states = append(s.states, state)
+	}
+}
+
+func (s *script) impair(cause status.Cause, members ...int) {
+	for _, i := range members {
+		for _, state := range s.states {
+			state.Health.Members[i].Cause = cause
+		}
+	}
+	if cause == status.Unreachable {
+		s.silent = members
+	}
+}
+
+func (s *script) findInData(fault status.DataCheckFault, members ...int) {
+	for _, i := range members {
+		f := status.DataCheckFinding{Member: scriptID(i), Fault: fault, Since: s.now, Text: "a record differs"}
+		s.states[i].DataCheck = &status.DataCheck{Findings: []status.DataCheckFinding{f}}
+	}
+}
+
+func (s *script) assess() *survey.Assessment {
+	e := survey.Evidence{Asked: s.now, Time: s.now}
+	for i := range s.states {
+		answer := survey.Answer{States: s.states[i : i+1]}
+		if slices.Contains(s.silent, i) {
+			answer = survey.Answer{Err: errors.New("connection refused")}
+		}
+		e.Answers = append(e.Answers, answer)
+	}
+
+	a := survey.Assess(e)
+	if s.added != nil {
+		a.Problems = []survey.Problem{*s.added}
+		a.Verdict = verdictOf[s.added.Severity]
+	}
+	return a
+}
+
+var verdictOf = map[survey.Severity]survey.Verdict{
+	survey.Outage:   survey.Unavailable,
+	survey.Critical: survey.Degraded,
+	survey.Warning:  survey.Degraded,
+	survey.Notice:   survey.Healthy,
+}
+
+// play lets the present answers last long enough for an incident, and returns the view.
+func (s *script) play() *dashboard.View {
+	for range 5 {
+		s.now = s.now.Add(dashboard.PollInterval)
+		s.model.Update(s.assess(), s.now)
+	}
+	return s.model.View(s.now, time.Minute)
+}
+
+// A scene causes problems. Those that concern single members or links concern the members listed in cards.
+type scene struct {
+	begin func(*script)
+	cards []int
+}
+
+// knownScenes returns scenes for the problems that the survey finds in the members' states.
+func knownScenes() map[string]scene {
+	second := []int{1}
+	both := []int{1, 2}
+	audit := func(verdict status.Verdict, member fabric.MemberID) func(*script) {
+		return func(s *script) {
+			s.states[0].Audit = &status.Audit{Reports: []status.AuditReport{{Member: member, Verdict: verdict, Time: s.now}}}
+		}
+	}
+
+	scenes := map[string]scene{
+		"silence":         {begin: func(s *script) { s.silent = []int{0, 1, 2} }},
+		"alarm":           {begin: func(s *script) { s.states[0].Health.Alarms = []string{"NOSPACE"} }},
+		"joint":           {begin: func(s *script) { s.states[0].Health.Joint = true }},
+		"conflict":        {begin: audit("fork", 0)},
+		"exposed":         {begin: audit(status.VerdictExposed, scriptID(1)), cards: second},
+		"suspected":       {begin: audit("mismatch", scriptID(1)), cards: second},
+		"lost quorum":     {begin: func(s *script) { s.impair(status.Unreachable, 1, 2) }, cards: both},
+		"hidden":          {begin: func(s *script) { s.silent = second }, cards: second},
+		"behind":          {begin: func(s *script) { s.states[1].Health.Leader = 0 }, cards: second},
+		"disruptive":      {begin: func(s *script) { s.states[0].Peers[1].Disruptive = "terms" }, cards: second},
+		"cut link":        {begin: func(s *script) { s.states[1].Peers[2].Route = "relay" }, cards: both},
+		"new connections": {begin: func(s *script) { s.states[1].Peers[2].NewConnectionError = "expired" }, cards: both},
+		"rolled back": {cards: second, begin: func(s *script) {
+			s.states[0].Rollbacks = []status.Rollback{{Member: scriptID(1), Time: s.now}}
+		}},
+		"bypassing": {cards: second, begin: func(s *script) {
+			s.states[1].Order = &status.Order{Delivery: "ordered", Bypassing: "stalled"}
+		}},
+		"shared damage": {cards: both, begin: func(s *script) {
+			s.impair(status.DamagedData, both...)
+			s.findInData(status.DataDamaged, both...)
+		}},
+	}
+	for _, cause := range append(status.Causes(), "from a later version") {
+		scenes[string(cause)] = scene{begin: func(s *script) { s.impair(cause, 1) }, cards: second}
+	}
+	for _, fault := range []status.DataCheckFault{status.DataDamaged, status.DataDiverged, status.DataDisputed, status.DataUnfit} {
+		scenes[string(fault)] = scene{begin: func(s *script) { s.findInData(fault, 1) }, cards: second}
+	}
+	return scenes
+}
+
+// laterScenes returns scenes for every shape that a problem may have, so that one that is added later is covered too.
+func laterScenes() map[string]scene {
+	scenes := make(map[string]scene)
+	for _, kind := range []survey.Kind{survey.KindCluster, survey.KindMember, survey.KindFinding, "later"} {
+		for severity := range verdictOf {
+			for _, cards := range [][]int{nil, {1}} {
+				p := &survey.Problem{
+					Kind:     kind,
+					Severity: severity,
+					Title:    "the moon is <i>full</i>",
+					Detail:   "it was half a week ago",
+					Advice:   "Wait for it to wane.",
+					Runbook:  status.RunbookURL + "#moon",
+				}
+				if cards != nil {
+					p.Member = scriptID(1)
+					p.Title = scriptNames[1] + " howls"
+				}
+				scenes[fmt.Sprint("later ", kind, " ", severity, len(cards))] = scene{begin: func(s *script) { s.added = p }, cards: cards}
+			}
+		}
+	}
+	return scenes
+}
+
+// show waits until the page shows a view, with all its problems listed.
+func (s *stage) show(v *dashboard.View, mark string) {
+	v.Cluster = mark + "."
+	v.ValidFor = 1e6
+	s.edit(func() { s.view = v })
+	s.waitForText("#cluster", "cluster "+v.Cluster)
+	s.Eval(`document.querySelector(".more[aria-expanded=false]")?.click()`, nil)
+}
+
+func (p tab) checkHas(t *testing.T, selector, want string) {
+	t.Helper()
+	if text := p.text(selector); !strings.Contains(text, want) {
+		t.Errorf("%s lacks %q:\n%s", selector, want, text)
+	}
+}
+
+// checkAdvice checks that a part of the page says what to do about a problem.
+func (p tab) checkAdvice(t *testing.T, selector string, problem *survey.Problem) {
+	t.Helper()
+	if problem.Advice != "" {
+		p.checkHas(t, selector+" .advice", "What to do: "+problem.Advice)
+	}
+	if problem.Runbook != "" {
+		p.checkHas(t, fmt.Sprintf("%s a[href=%q]", selector, problem.Runbook), "Runbook")
+	}
+}
+
+// checkSummary checks that the headline has the problem behind the verdict, and that the others follow.
+func (p tab) checkSummary(t *testing.T, a *survey.Assessment) {
+	t.Helper()
+	others := a.Problems
+	if a.Verdict != survey.Healthy {
+		first := &a.Problems[0]
+		others = others[1:]
+
+		want := strings.ToUpper(first.Title[:1]) + first.Title[1:]
+		if slices.ContainsFunc(a.Members, func(m *survey.Member) bool { return strings.HasPrefix(first.Title, m.Name) }) {
+			want = first.Title
+		}
+		p.checkHas(t, "h1", want)
+		p.checkAdvice(t, ".verdict", first)
+	}
+
+	for _, problem := range others {
+		p.checkHas(t, ".verdict li", problem.Title)
+	}
+}
+
+// checkCards checks that the cards of the given members show their problems, and that the others show none.
+func (p tab) checkCards(t *testing.T, a *survey.Assessment, members []int) {
+	t.Helper()
+	for i, name := range scriptNames {
+		card := fmt.Sprintf(`.members > li[key="%s"]`, scriptID(i))
+		if !slices.Contains(members, i) {
+			p.checkLacks(t, card+".ill", name)
+			continue
+		}
+
+		for rank, problem := range a.Problems {
+			if !strings.Contains(problem.Title, name) {
+				continue
+			}
+			p.checkHas(t, card, strings.TrimPrefix(problem.Title, name+": ")+problem.Detail)
+			if rank > 0 || a.Verdict == survey.Healthy {
+				p.checkAdvice(t, card, &problem)
+			}
+			if problem.Severity != survey.Notice {
+				p.checkHas(t, card+".ill", name)
+				p.checkHas(t, fmt.Sprintf(`.node.ill[key="%s"]`, scriptID(i)), name)
+			}
+		}
+	}
+}
+
+func TestBrowserShowsEveryProblemInHeadlineCardsIncidentsAndHistory(t *testing.T) {
+	// This dashboard serves only the page's files.
+	nobody := httptest.NewServer(http.NotFoundHandler())
+	defer nobody.Close()
+	d := start(t, dashboard.Config{Client: adminclient.Config{Endpoints: []string{nobody.URL}}})
+	page := stageView(t, d, newScript().play())
+
+	for _, scenes := range []map[string]scene{knownScenes(), laterScenes()} {
+		for name, scene := range scenes {
+			s := newScript()
+			s.play()
+			scene.begin(s)
+			a := s.assess()
+			if len(a.Problems) == 0 {
+				t.Fatalf("%s: the survey finds no problem", name)
+			}
+
+			t.Log("the scene is:", name)
+			page.show(s.play(), name)
+			page.checkSummary(t, a)
+			page.checkCards(t, a, scene.cards)
+			for _, p := range a.Problems {
+				page.checkHas(t, "#incidents li:not(.over)", p.Text())
+				page.checkAdvice(t, "#incidents", &p)
+			}
+
+			s.heal()
+			page.show(s.play(), name+" healed")
+			page.checkCards(t, a, nil)
+			for _, p := range a.Problems {
+				page.checkHas(t, "#incidents .over", p.Text())
+			}
+		}
+	}
+}
