@@ -156,7 +156,7 @@ function election(view, e, open, longest) {
         svg("rect.detection", {y: 3, height: 6, width: share(e.detection)}), svg("rect.voting", {y: 1, height: 10, x: share(e.detection), width: share(e.duration)}),
         e.steps.filter(s => s.round).map(s => svg("rect.round", {x: share(s.at), width: 2, height: 12})))),
     open && html("div.steps", null, e.outage > 0 && html("p", null, `The dashboard has seen no leader for ${latency(e.outage)} before this election.`), !took(e)
-      ? html("p", null, e.transfer ? `${e.previous} has handed leadership over to ${e.leader}. That is no failover.`
+      ? html("p", null, e.transfer ? `${e.previous} has handed leadership over to ${e.leader}, which does not count as a failover.`
         : "This election was not timed, as at cluster startup. Stock members and earlier releases do not report whether leadership was transferred.")
       : [html("p", null, `${latency(e.detection)} until a majority ${e.previous ? `suspected ${e.previous}` : "knew that there was no leader"}${reasons[e.reason] ? ` (${reasons[e.reason]})` : ""}, ` +
           `${latency(e.duration)} more until ${e.leader} was elected.${e.steps.length ? ` Events as seen by ${e.reporter}:` : ""}`),

@@ -53,10 +53,11 @@ function draw() {
   if (!view.members.some(m => m.id == ui.member)) ui.member = null
   show("cluster", view.cluster && `cluster ${view.cluster}`)
   show("summary", cards.summary(view, ui))
+  show("incidents", view.verdict && cards.incidents(view))
   if (!view.members.length) return
   show("map", map(view, ui, width("map")))
   show("timeline", timeline(view, ui, width("timeline")))
-  for (const id of ["members", "routes", "elections", "suspicions", "incidents"]) show(id, cards[id](view, ui))
+  for (const id of ["members", "routes", "elections", "suspicions"]) show(id, cards[id](view, ui))
 }
 
 // drawBanner shows or hides the notice of a lost connection, which must not cover the focused element.
