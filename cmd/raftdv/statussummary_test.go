@@ -67,6 +67,7 @@ func TestSummaryMatchesGoldenFile(t *testing.T) {
 
 	findings := degraded()
 	findings.Health = reportOf(0, "", "", "").Health
+	findings.Peers[1].Suspected = false
 	findings.Audit = &status.Audit{Reports: []status.AuditReport{{
 		Member:  memberIDs[1],
 		Verdict: status.VerdictExposed,
