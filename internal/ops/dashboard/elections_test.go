@@ -7,6 +7,7 @@ import (
 )
 
 func TestTransferIsMarkedWithItsMotive(t *testing.T) {
+	slowDisk := status.Transfer{Reason: "health", Cause: status.DiskSlow}
 	for name, tc := range map[string]struct {
 		atLeader, atSuccessor status.Transfer
 		winner                int
@@ -17,7 +18,7 @@ func TestTransferIsMarkedWithItsMotive(t *testing.T) {
 		"shutdown":       {atSuccessor: status.Transfer{Reason: "shutdown"}, winner: 1, want: "m0 was shutting down"},
 		"priority":       {atLeader: status.Transfer{Reason: "priority"}, winner: 1, want: "m1 has a higher priority"},
 		"distance":       {atLeader: status.Transfer{Reason: "distance"}, winner: 1, want: "m1 is nearer to a majority"},
-		"health":         {atLeader: status.Transfer{Reason: "health", Cause: status.DiskSlow}, winner: 1, want: "m0 was impaired (disk slow)"},
+		"health":         {atLeader: slowDisk, winner: 1, want: "m0 was impaired (disk slow)"},
 		"later reason":   {atLeader: status.Transfer{Reason: "tides"}, winner: 1, want: "tides"},
 		"unknown reason": {winner: 1},
 		"another winner": {atLeader: status.Transfer{Reason: "priority"}, winner: 2, want: "-"},

@@ -73,7 +73,7 @@ function drawBanner() {
   requestAnimationFrame(() => {
     const focused = document.activeElement.closest("main *")?.getBoundingClientRect()
     const covered = banner.getBoundingClientRect().bottom - focused?.top
-    if (focused?.bottom > 0 && covered > 0) scrollBy(0, -covered)
+    if (focused?.bottom > 0 && covered > 0) scrollBy(0, -Math.ceil(covered))
   })
 }
 

@@ -19,8 +19,6 @@ import (
 	"github.com/raftdv/dv/internal/ops/survey"
 )
 
-// These tests follow what an operator does in a normal week.
-
 const failoverTile = ".tile:nth-child(2)"
 
 func TestBrowserShowsTransfersWithTheirReasonsAndKeepsTheLastFailover(t *testing.T) {
@@ -197,9 +195,8 @@ func TestBrowserSaysWhyMembersRefuseTheDashboard(t *testing.T) {
 	root := must(clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: "root", Password: "secret"}))(t)
 	defer root.Close()
 	must(root.UserChangePassword(t.Context(), "root", "changed"))(t)
-	await(t, d, "the refused login", func(v *dashboard.View) bool { return strings.Contains(v.Members[0].Error, "log in as root") })
+	p.waitForText(".members", "log in as root")
 	expectHeadline(p, d)
-	p.checkHas(t, ".members", "log in as root")
 	p.checkLacks(t, "main", "no response")
 	p.CheckLayout("password")
 
