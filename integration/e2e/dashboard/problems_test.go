@@ -238,7 +238,8 @@ func (p tab) checkCards(t *testing.T, a *survey.Assessment, members []int) {
 		}
 
 		for rank, problem := range a.Problems {
-			if !strings.Contains(problem.Title, name) {
+			ofWholeCluster := problem.Kind == survey.KindCluster && problem.Member == 0
+			if ofWholeCluster || !strings.Contains(problem.Title, name) {
 				continue
 			}
 			p.checkHas(t, card, strings.TrimPrefix(problem.Title, name+": ")+problem.Detail)
