@@ -125,6 +125,7 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 		p := Problem{Severity: Warning, Detail: r.String(), Time: r.Time, Past: r.Recovered}
 		if !r.Recovered {
 			p.Advice = "If it does not recover, check its log."
+			p.Runbook = status.RunbookURL + "#raftdvdiskrolledback"
 		}
 		add(r.Member, "was rolled back", p)
 
