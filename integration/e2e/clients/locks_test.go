@@ -53,6 +53,27 @@ func (c *testCluster) enqueue(ctx context.Context, admin, cli *clientv3.Client, 
 	return calls.Wait
 }
 
+// A revocation ends the lease as its expiry would, but at a known moment.
+func TestCandidateWithoutLeaseDoesNotWin(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{Size: 1})
+	cli := c.client()
+	lease := c.grant(cli)
+	c.check(errorOf(cli.Put(c.ctx, "office/holder", "")))
+
+	outcome := make(chan error, 1)
+	go func() { outcome <- acquisitions["Campaign"](c.ctx, cli, "office", int64(lease)) }()
+	c.await("the candidate's key", func(context.Context) bool { return c.countKeys(cli, "office") == 2 })
+	c.check(errorOf(cli.Revoke(c.ctx, lease)))
+	c.check(errorOf(cli.Delete(c.ctx, "office/holder")))
+
+	if err := <-outcome; err == nil {
+		t.Error("the candidate has won without a lease")
+	} else if !strings.Contains(err.Error(), "session is expired") {
+		t.Errorf("Campaign returned %v, want an expired session", err)
+	}
+}
+
 // Stock etcd loses about a third of these races. The tests of internal/etcd/claim force each order of events.
 func TestCanceledLockOrCampaignDoesNotReleaseTheNext(t *testing.T) {
 	t.Parallel()
