@@ -49,6 +49,7 @@ func (s *script) heal() {
 			state.Health.Members = append(state.Health.Members, status.MemberHealth{Member: scriptID(j), Name: name})
 			state.Peers = append(state.Peers, status.Peer{Member: scriptID(j), Route: "udp"})
 		}
+		state.Space = &status.Space{DataFree: new(uint64(1 << 40)), WALFree: new(uint64(1 << 40))}
 		s.states = append(s.states, state)
 	}
 }
@@ -145,6 +146,18 @@ func knownScenes() map[string]scene {
 			s.findInData(status.DataDamaged, both...)
 		}},
 	}
+	for name, free := range map[string]uint64{"out of space": 0, "low on space": 2 * survey.MinWALSpace} {
+		scenes[name] = scene{cards: second, begin: func(s *script) { s.states[1].Space = &status.Space{DataFree: &free, WALFree: &free} }}
+	}
+	scenes["twin"] = scene{cards: second, begin: func(s *script) { s.states[1].Twin = &status.Twin{Cluster: "2", Founded: s.now} }}
+	scenes["withheld"] = scene{cards: both, begin: func(s *script) {
+		for _, i := range both {
+			s.states[i].Rollbacks = []status.Rollback{{Member: scriptID(i), Time: s.now, WaitsFor: []fabric.MemberID{scriptID(0)}}}
+		}
+		for i := range s.states {
+			s.states[i].Health.Leader = 0
+		}
+	}}
 	for _, cause := range append(status.Causes(), "from a later version") {
 		scenes[string(cause)] = scene{begin: func(s *script) { s.impair(cause, 1) }, cards: second}
 	}
