@@ -26,8 +26,8 @@ func newBackupCmd() *cobra.Command {
 		Short: "Save a snapshot that has every acknowledged write",
 		Long: `Backup saves a snapshot for "etcdutl snapshot restore" that has every write which was
 acknowledged before the command began. It takes it from a current member without known
-damage, preferably a follower, and tries the next one if that fails. The members may run
-stock etcd. If etcd authentication is enabled, --user must have the role root.
+damage, preferably a follower among the endpoints, and tries the next one if that fails.
+The members may run stock etcd. If authentication is enabled, --user needs the role root.
 
 The file appears only once it is complete, matches its SHA-256 and is synced. In a
 directory, its name has the cluster's ID and the time. A member may be silent for six

@@ -17,7 +17,8 @@ import (
 
 // Create prepares the directory of one of the first members of a new cluster, whose voters are the members in
 // cfg.Network.Peers. Call it once at each of them, with the same Peers, before their first [Open]. It needs neither the
-// network nor certificates, and returns an error if the directory has been used.
+// network nor certificates, and returns an error if the directory has been used. If it is interrupted, empty the
+// directory and call it again.
 //
 // Make it a step of its own, like creating a database, and never a part of the program's start. For a member that has
 // lost its directory, Create would make one that votes as if the cluster were new, which can lose acknowledged commands.

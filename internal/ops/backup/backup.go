@@ -71,8 +71,8 @@ func Save(ctx context.Context, client *adminclient.Client, opts Options) (*Resul
 		return nil, err
 	}
 	result.Warnings = j.warnings()
-	if err := dest.prune(result); err != nil {
-		result.Warnings = append(result.Warnings, err.Error())
+	for _, err := range dest.prune(result) {
+		result.Warnings = append(result.Warnings, "kept an old backup: "+err.Error())
 	}
 	return result, nil
 }
@@ -124,6 +124,13 @@ func (j *job) warnings() (texts []string) {
 	}
 	if j.Survivor && len(j.passed) > 0 {
 		texts = append(texts, "if one of those members still has its data, it may have more: "+copyAdvice)
+	}
+
+	for _, a := range j.cluster.Answers() {
+		isListed := slices.ContainsFunc(j.cluster.Members, func(m *survey.Member) bool { return m.Endpoint == a.Endpoint })
+		if a.Err != nil && !a.Discovered && !isListed {
+			texts = append(texts, fmt.Sprintf("%s is not known to belong to the saved cluster: %v", a.Endpoint, a.Err))
+		}
 	}
 
 	// Even a majority may have the wrong data.

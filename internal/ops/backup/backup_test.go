@@ -44,7 +44,7 @@ func TestBackupComesFromFirstFollowerThatGivesSoundOne(t *testing.T) {
 				want = c.members[2]
 			}
 
-			r, err := c.save(t.Context(), Options{}, 1)
+			r, err := c.save(t.Context(), Options{}, 1, 2, 3)
 			must(t, err)
 			if r.Member != fabric.MemberID(want.id) || r.Revision != revision || r.Cluster != "c1" {
 				t.Errorf("got %+v, want a backup of member %d", r, want.id)
@@ -62,11 +62,11 @@ func TestBackupComesFromFirstFollowerThatGivesSoundOne(t *testing.T) {
 	}
 }
 
-func TestGivenFollowerIsPreferredAndLeaderIsLastResort(t *testing.T) {
+func TestGivenMemberIsPreferredAndLeaderIsLastResort(t *testing.T) {
 	c := newFakeCluster(t)
-	r, err := c.save(t.Context(), Options{}, 3)
+	r, err := c.save(t.Context(), Options{}, 1)
 	must(t, err)
-	wantText(t, r.Name, "m3")
+	wantText(t, r.Name, "m1")
 
 	c.members[1].readErrors <- rpctypes.ErrGRPCTimeout
 	c.members[2].readErrors <- rpctypes.ErrGRPCTimeout
@@ -84,9 +84,31 @@ func TestOtherClusterFailsBackupOnlyAtGivenEndpoint(t *testing.T) {
 	}
 	c.wantFiles()
 
-	r, err := c.save(t.Context(), Options{}, 1)
+	r, err := c.save(t.Context(), Options{}, 3)
 	must(t, err)
 	wantText(t, r.Name, "m3")
+}
+
+// Behind a forwarded port, http://localhost:2379 is some other server, whose IDs are the defaults too.
+func TestGivenEndpointIsUsedAlthoughAdvertisedOneAnswers(t *testing.T) {
+	c, other := newFakeCluster(t), newFakeCluster(t)
+	c.members[1].setRevision(revision + 1)
+	c.members[1].advertised = other.members[1].url
+
+	r, err := c.save(t.Context(), Options{}, 2)
+	if must(t, err); r.Revision != revision+1 {
+		t.Errorf("got %+v, which is the other server's", r)
+	}
+}
+
+func TestSilentEndpointOutsideClusterIsNamed(t *testing.T) {
+	c := newFakeCluster(t)
+	c.members[2].advertised = c.members[2].url
+	c.members[2].url = "unix://" + c.dir + "/missing"
+
+	r, err := c.save(t.Context(), Options{}, 2, 3)
+	must(t, err)
+	wantText(t, r.Warnings, "missing is not known to belong")
 }
 
 func TestWithoutQuorumOnlyBestSurvivorIsSaved(t *testing.T) {
@@ -176,7 +198,7 @@ func TestKeepRemovesOnlyOldBackupsOfSameCluster(t *testing.T) {
 	}
 	kept := []string{"backup.db", "etcd-c1-mine.db", nameAt("c2", -3), nameAt("c1", +2)}
 	for _, name := range append([]string{nameAt("c1", -1), nameAt("c1", +1)}, kept...) {
-		must(t, os.WriteFile(filepath.Join(c.dir, name), nil, 0o600))
+		must(t, os.WriteFile(filepath.Join(c.dir, name), bytes.Join(c.members[0].parts, nil), 0o600))
 	}
 
 	r, err := c.save(t.Context(), Options{Path: c.dir, Keep: 2}, 1)
@@ -189,5 +211,16 @@ func TestKeepRemovesOnlyOldBackupsOfSameCluster(t *testing.T) {
 	}
 	_, err = c.save(t.Context(), Options{Path: c.dir, Keep: 1}, 1)
 	wantText(t, err, "no member has given a backup")
+	c.wantFiles(kept...)
+
+	// The cluster has lost its data, and has been founded again with the same ID.
+	must(t, os.Remove(r.Path)) // The next name could be the same.
+	for _, m := range c.members {
+		m.setRevision(1)
+	}
+	r, err = c.save(t.Context(), Options{Path: c.dir, Keep: 1}, 1)
+	must(t, err)
+	wantText(t, r.Warnings, "has revision 100, but the cluster only 1")
+	kept[len(kept)-1] = filepath.Base(r.Path)
 	c.wantFiles(kept...)
 }

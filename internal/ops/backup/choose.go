@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -119,8 +120,8 @@ func (j *job) cost(m *survey.Member) (cost int) {
 		!m.Works,
 		len(j.findingsAbout(m)) > 0,
 		m.Impaired,
+		!slices.Contains(j.client.Endpoints, j.endpointOf(m)),
 		m.Member == j.cluster.Leader,
-		!slices.Contains(j.client.Endpoints, m.Endpoint), // A given endpoint is likely to be near.
 	}
 	for _, applies := range drawbacks {
 		cost *= 2
@@ -129,6 +130,17 @@ func (j *job) cost(m *survey.Member) (cost int) {
 		}
 	}
 	return cost
+}
+
+// endpointOf returns where to ask m. A given endpoint is better than an advertised one, which may bypass the user's
+// tunnel, or lead to another server with the same IDs: those of all members with etcd's default settings are equal.
+func (j *job) endpointOf(m *survey.Member) string {
+	for _, a := range j.cluster.Answers() {
+		if !a.Discovered && fabric.MemberID(a.Status.GetHeader().GetMemberId()) == m.Member {
+			return a.Endpoint
+		}
+	}
+	return m.Endpoint
 }
 
 // mostApplied returns the members that share the highest applied index.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/ops/dbdiff"
 )
 
 // ErrInvalidPath is wrapped by the errors for an Options.Path that cannot name a backup.
@@ -106,14 +107,17 @@ func (d *destination) publish(cluster string, began time.Time) (string, error) {
 	return path, nil
 }
 
-// prune removes the oldest backups with generated names. It keeps the latest one even if the clock has been set back, and
-// those of other clusters, because a cluster that has been founded by mistake must not displace them.
-func (d *destination) prune(latest *Result) error {
+// prune removes the oldest backups with generated names, and returns an error for each that remains. It keeps the latest
+// one even if the clock has been set back. A cluster that has lost its data must not displace the backups that have it,
+// so prune also keeps those with another cluster's ID, or with a higher revision.
+func (d *destination) prune(latest *Result) (errs []error) {
 	if d.keep == 0 {
 		return nil
 	}
 	entries, err := os.ReadDir(d.dir)
-	errs := []error{err}
+	if err != nil {
+		return []error{err}
+	}
 
 	older := slices.DeleteFunc(entries, func(e os.DirEntry) bool {
 		rest, ok := strings.CutPrefix(e.Name(), namePrefix(latest.Cluster))
@@ -121,11 +125,21 @@ func (d *destination) prune(latest *Result) error {
 		return !ok || err != nil || e.Name() == filepath.Base(latest.Path)
 	})
 	for _, e := range older[:max(len(older)+1-d.keep, 0)] {
-		errs = append(errs, os.Remove(filepath.Join(d.dir, e.Name())))
+		if err := removeSuperseded(filepath.Join(d.dir, e.Name()), latest.Revision); err != nil {
+			errs = append(errs, err)
+		}
 	}
+	return errs
+}
 
-	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("cannot remove the old backups: %w", err)
+func removeSuperseded(path string, revision int64) error {
+	file, err := dbdiff.Describe(path)
+	if err != nil {
+		return err
 	}
-	return nil
+	if file.Revision > revision {
+		return fmt.Errorf("%s has revision %d, but the cluster only %d: find out whether it has lost its data",
+			path, file.Revision, revision)
+	}
+	return os.Remove(path)
 }

@@ -36,7 +36,7 @@ var errNoQuorum = errors.New("no quorum has confirmed that it is current")
 
 // download replaces the content of dest with a verified snapshot from the endpoint of m.
 func (j *job) download(ctx context.Context, m *survey.Member, dest *destination) (*Result, error) {
-	conn, err := j.client.Dial(m.Endpoint)
+	conn, err := j.client.Dial(j.endpointOf(m))
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -48,6 +49,7 @@ type fakeMember struct {
 	c   *fakeCluster
 	url string
 
+	advertised  string // if it differs from url
 	id, cluster uint64
 	applied     uint64
 	alarms      []string
@@ -107,7 +109,7 @@ func (m *fakeMember) Status(context.Context, *pb.StatusRequest) (*pb.StatusRespo
 func (m *fakeMember) MemberList(context.Context, *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	list := &pb.MemberListResponse{Header: m.header()}
 	for _, p := range m.c.members {
-		list.Members = append(list.Members, &pb.Member{ID: p.id, Name: fmt.Sprint("m", p.id), ClientURLs: []string{p.url}})
+		list.Members = append(list.Members, &pb.Member{ID: p.id, Name: fmt.Sprint("m", p.id), ClientURLs: []string{cmp.Or(p.advertised, p.url)}})
 	}
 	return list, nil
 }
