@@ -14,7 +14,7 @@ import (
 )
 
 // releaseCommit is the commit of the latest release.
-const releaseCommit = "fd61ed4f"
+const releaseCommit = "305fea44"
 
 func must(t *testing.T, err error) {
 	t.Helper()

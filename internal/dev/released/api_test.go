@@ -3,8 +3,10 @@
 package released
 
 import (
+	"os"
 	"os/exec"
 	"path"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -17,10 +19,24 @@ var (
 	forPrograms = regexp.MustCompile(`^etcdhook\.(\(\*)?(Configure|Settings|FromEnviron|FromConfigFile|Usage|Retryable)\b`)
 )
 
+// unpackAPI returns the path of a file that describes the released API.
+func unpackAPI(t *testing.T) string {
+	archive, err := exec.CommandContext(t.Context(), "xz", "--decompress", "--stdout", "testdata/api.zip.xz").Output()
+	if err != nil {
+		t.Fatalf("%v: is xz-utils installed?", err)
+	}
+
+	file := filepath.Join(t.TempDir(), "api.zip")
+	if err := os.WriteFile(file, archive, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
 // This test has a build tag of its own, because it compiles the whole module. "make check" runs it.
 func TestReleasedAPIRemains(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "go", "tool", "-modfile=internal/dev/tools/go.mod", "apidiff",
-		"-m", "-incompatible", "internal/dev/released/testdata/api.zip", "github.com/raftdv/dv")
+		"-m", "-incompatible", unpackAPI(t), "github.com/raftdv/dv")
 	cmd.Dir = root
 	report, err := cmd.CombinedOutput()
 	if err != nil {

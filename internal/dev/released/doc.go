@@ -3,6 +3,6 @@
 //
 //   - metrics.txt lists the metrics and their labels, and each other text file a program's commands and flags. At a
 //     release, rewrite them with "go test -run Released -release" in the packages that make check names.
-//   - api.zip is the output of "apidiff -m -w", without the entries of internal packages, commands and examples,
-//     and recompressed with "advzip -z4".
+//   - api.zip.xz is the output of "apidiff -m -w", without the entries of internal packages, commands and examples,
+//     stored without compression ("zip -0"), and then compressed with "xz -9".
 package released
