@@ -285,10 +285,6 @@ func (s *membership) describeElections() (*status.Elections, election.State) {
 		FalseSuspicions:    r.counts[eventCount{kind: election.EventFalseSuspicion}],
 		Last:               r.last,
 	}
-	for _, t := range s.driver.engine.Transfers.Log() {
-		transfer := status.Transfer{Term: t.Term, From: t.From, To: t.To, Reason: t.Reason, Cause: causeNames[t.Cause]}
-		elections.Transfers = append(elections.Transfers, transfer)
-	}
 	if c := a.Caution; c.Tolerance > 0 {
 		elections.Caution = &status.Caution{
 			Tolerance: milliseconds(c.Tolerance),

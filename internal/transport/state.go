@@ -48,6 +48,10 @@ func (t *Transport) State() status.Member {
 		s.Health = t.health.describe()
 		s.Placement = t.placement.describe()
 		s.Elections, detected = t.membership.describeElections()
+		for _, l := range e.Transfers.Log() {
+			transfer := status.Transfer{Term: l.Term, From: l.From, To: l.To, Reason: l.Reason, Cause: causeNames[l.Cause]}
+			s.Transfers = append(s.Transfers, transfer)
+		}
 		t.orderer.describe(&s)
 		if t.cfg.QuorumReads || t.cfg.EarlyCommit {
 			s.Follower = new(status.Follower(e.ServeCounts()))

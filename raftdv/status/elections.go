@@ -41,8 +41,6 @@ type Elections struct {
 	Elections       uint64        `json:"elections"`
 	FalseSuspicions uint64        `json:"false_suspicions"`
 	Last            *LastElection `json:"last,omitempty"`
-	// Transfers lists the latest transfers of leadership from or to this member, oldest first.
-	Transfers []Transfer `json:"transfers,omitempty"`
 }
 
 // A Transfer is a leader's order to a successor to campaign. It has succeeded if To is the leader of Term.

@@ -32,6 +32,8 @@ type Member struct {
 	Health *Health `json:"health,omitempty"`
 	// Elections is nil if the transport does not know the cluster's membership.
 	Elections *Elections `json:"elections,omitempty"`
+	// Transfers lists the latest transfers of leadership from or to this member, oldest first.
+	Transfers []Transfer `json:"transfers,omitempty"`
 	// Placement is nil unless the member takes part in placing the leader.
 	Placement *Placement `json:"placement,omitempty"`
 	Order     *Order     `json:"order,omitempty"`

@@ -100,11 +100,11 @@ func (m *Model) recordElection(a *Election) {
 // majority has suspected the leader, whatever that had intended.
 func (m *Model) markTransfers() {
 	for _, x := range m.current.Members {
-		if x.State == nil || x.State.Elections == nil {
+		if x.State == nil {
 			continue
 		}
 
-		for _, t := range x.State.Elections.Transfers {
+		for _, t := range x.State.Transfers {
 			for _, e := range m.elections {
 				if e.Term == t.Term && e.Leader == m.text(t.To.String()) && !e.measured() {
 					e.Transfer = true

@@ -30,7 +30,7 @@ func TestTransferIsMarkedWithItsMotive(t *testing.T) {
 			report.Term = 3
 			report.From = memberID(0)
 			report.To = memberID(1)
-			s.state(i).Elections = &status.Elections{Transfers: []status.Transfer{report}}
+			s.state(i).Transfers = []status.Transfer{report}
 		}
 		s.runFor(minPollInterval)
 
