@@ -85,8 +85,8 @@ func simulateElection(options engine.Options, nominees int, seed uint64) (*simul
 		return nil, fmt.Errorf("the simulated election failed a check: %v", result.Failures)
 	case !result.HasLeader:
 		return nil, fmt.Errorf("the simulated election found no leader within %v", cfg.Duration)
-	case result.Missed > 0:
-		return nil, fmt.Errorf("%d crashes of the simulated election did not happen", result.Missed)
+	case timeline.Missed(result.Faults) > 0:
+		return nil, fmt.Errorf("%d crashes of the simulated election did not happen", timeline.Missed(result.Faults))
 	case result.GaveUp > 0:
 		return nil, errors.New("the arbiter gave up the simulated election")
 	case result.DeliveredCampaigns > maxRounds:

@@ -1,7 +1,6 @@
 package jepsen
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +18,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/task"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // memoryPollInterval is how often the heap size and the elapsed time are compared with the Limits.
@@ -57,37 +57,50 @@ type Results struct {
 	ReadLatency  Latency    `json:"read_latency,omitzero"`
 }
 
-// An Outcome describes the effect of one fault.
+// An Outcome is the record of one fault, and what the clients have noticed of it.
 type Outcome struct {
-	Fault string `json:"fault"`
+	// Unless Done is set, Healed and Recovered are only the times at which the attempts ended. Problem is empty
+	// if the history ends before a failure.
+	timeline.Record
 	// Index is the history index of the fault's first operation.
 	Index int `json:"index"`
-	// Begin is when the nemesis started to inject the fault, Healed is when it had undone the
-	// fault, and Recovered is when every member had served a read again. A timeline does not wait for
-	// that read, so its faults count as recovered when they are healed.
-	Begin     time.Duration `json:"begin"`
-	Healed    time.Duration `json:"healed"`
+	// Recovered is when every member had served a read again. A timeline does not wait for that read, so its
+	// faults count as recovered when they are healed.
 	Recovered time.Duration `json:"recovered"`
-	// Observed lists the evidence that the fault took effect.
-	Observed []string `json:"observed"`
 	// Gap is the longest interval between two acknowledged writes that overlaps the fault. The
 	// periodic writes that probe availability count too.
 	Gap time.Duration `json:"gap"`
 	// Done reports whether the fault took effect, was healed, and was followed by a successful read
 	// through every member.
 	Done bool `json:"done"`
-	// Problem says which of these failed first. It is empty if the history ends before a failure.
-	// Unless Done is set, Healed and Recovered are only the times at which the attempts ended.
-	Problem string `json:"problem,omitempty"`
 	// Availability includes counts of requests and sessions only with Test.Availability or Test.Pair.
 	Availability Availability `json:"availability"`
 }
 
-// problems holds the meaning of each operation's failure.
-var problems = map[string]string{opStart: "no effect", opEffect: "no effect", opHeal: "not healed", opRead: "not recovered"}
+// failures holds the meaning of each operation's failure.
+var failures = map[string]timeline.Failure{
+	opStart:  timeline.NoEffect,
+	opEffect: timeline.NoEffect,
+	opHeal:   timeline.NotHealed,
+	opRead:   timeline.NotRecovered,
+}
 
-// fail records a failed operation of the fault, unless an earlier one has failed.
-func (o *Outcome) fail(op *history.Op) { o.Problem = cmp.Or(o.Problem, problems[op.F]+": "+op.Error) }
+// newOutcome returns the outcome of a fault that begins with an operation, which must then be passed to add.
+func newOutcome(first *history.Op) Outcome {
+	record := timeline.Record{Fault: first.Value.Fault, Parameters: first.Value.Parameters, Begin: first.Begin}
+	return Outcome{Record: record, Index: first.Index}
+}
+
+// add records the victims, and the evidence or the failure, of an operation of the fault.
+func (o *Outcome) add(op *history.Op) {
+	o.AddVictims(op.Value.Victims)
+	switch {
+	case op.Type != history.OK:
+		o.Fail(failures[op.F], op.Error)
+	case op.F != opRead:
+		o.Observe(op.Value.Observed)
+	}
+}
 
 func (o *Outcome) measured() bool { return o.Done && o.Availability.Sessions > 0 }
 
@@ -238,23 +251,21 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 			continue
 		}
 		if op.F == opStart || r.Faults == nil {
-			r.Faults = append(r.Faults, Outcome{Fault: op.Value.Fault, Index: op.Index, Begin: op.Begin})
+			r.Faults = append(r.Faults, newOutcome(op))
 			firstTerm = op.Value.Term
 		}
 		f := &r.Faults[len(r.Faults)-1]
 		if f.Recovered = op.End; op.F != opRead && !f.Done {
 			f.Healed = op.End
 		}
+		f.add(op)
 		switch {
 		case op.Type != history.OK:
-			f.fail(op)
 			c.MarkUnknown("%s", op)
 		case op.F == opRead:
 			if done++; f.Problem == "" {
 				f.Done, f.Availability.Terms = true, int(op.Value.Term-firstTerm)
 			}
-		case op.Value.Observed != "":
-			f.Observed = append(f.Observed, op.Value.Observed)
 		}
 	}
 	c.Note = english.Plural(done, "fault", "")

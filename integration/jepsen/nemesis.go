@@ -122,16 +122,19 @@ type disturber struct {
 // succeeded.
 func (d *disturber) inject(ctx context.Context, f *Fault, number int) bool {
 	var injection *nemesis.Injection
-	started := d.record(opStart, f.Name(), func(v *history.Value) error {
+	steps := f.kind().Timeline(d.test.Members)
+	value := history.Value{Fault: f.Name(), Parameters: steps.Parameters()}
+	started := d.recordValue(opStart, value, func(v *history.Value) error {
 		leader, term, err := d.leader(ctx)
 		if err != nil {
 			return err
 		}
 
 		seed := d.test.Seed<<32 + uint64(number)
-		injection, err = d.scene.Inject(ctx, f.kind().Timeline(d.test.Members), f.order(leader), seed)
+		injection, err = d.scene.Inject(ctx, steps, f.order(leader), seed)
 		v.Term = term
 		v.Observed = injection.Observed
+		v.Victims = injection.Victims
 		if err == nil && f.kind().traits&rejoins != 0 {
 			err = retry(ctx, recoverTimeout, func(ctx context.Context) error { return d.read(ctx, leader) })
 		}
@@ -166,11 +169,13 @@ func (d *disturber) play(ctx context.Context) error {
 		if !ok {
 			return
 		}
+
+		value := history.Value{Fault: e.Injection.Name(), Victims: e.Victims, Term: e.Term}
 		if e.Stage == nemesis.Beginning {
 			numbers[e.Injection] = len(numbers) + 1
+			value.Parameters = e.Injection.Parameters()
 		}
-
-		value := history.Value{Key: numbers[e.Injection], Fault: e.Injection.Name(), Term: e.Term}
+		value.Key = numbers[e.Injection]
 		d.recordValue(name, value, func(v *history.Value) error {
 			v.Observed = e.Observed
 			return e.Err

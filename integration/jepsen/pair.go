@@ -121,6 +121,7 @@ func (p *pairRun) measure(ctx context.Context, condition, event timeline.Timelin
 			p.condition, err = p.faults.scene.Inject(ctx, condition, order, p.test.Seed)
 			v.Term = term
 			v.Observed = p.condition.Observed
+			v.Victims = p.condition.Victims
 			return err
 		})
 	}
@@ -222,5 +223,6 @@ func (p *pairRun) injectEvent(ctx context.Context, steps timeline.Timeline, v *h
 
 	p.event, err = p.faults.scene.Inject(ctx, steps, order, p.test.Seed)
 	v.Observed = p.event.Observed
+	v.Victims = p.event.Victims
 	return err
 }

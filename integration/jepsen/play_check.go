@@ -2,8 +2,6 @@ package jepsen
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize/english"
@@ -36,45 +34,41 @@ func (r *Results) checkTimeline(t *Test, ops []*history.Op) workload.Result {
 		c.MarkUnknown("the test ended before the cluster had recovered")
 	}
 
-	done := map[string]int{}
+	// An injection that is not done counts like one that has not begun.
+	var done []timeline.Record
 	for _, f := range r.Faults {
 		if f.Done {
-			done[f.Fault]++
+			done = append(done, f.Record)
 		}
 	}
 
 	var missed []string
-	planned := t.plannedInjections()
-	for _, name := range slices.Sorted(maps.Keys(planned)) {
-		if n := planned[name] - done[name]; n > 0 {
-			r.Missed += n
-			missed = append(missed, fmt.Sprintf("%s (%d of %d)", name, n, planned[name]))
+	for _, m := range t.Scenario.Timeline.NotInjected(done, t.TimeLimit) {
+		planned := m.Count
+		for _, d := range done {
+			if d.Fault == m.Fault {
+				planned++
+			}
 		}
+		r.Missed += m.Count
+		missed = append(missed, fmt.Sprintf("%s (%d of %d)", m.Fault, m.Count, planned))
 	}
 
 	c.Note = english.Plural(len(r.Faults), "fault", "")
 	if r.Missed > 0 {
 		c.Note += "; missed: " + strings.Join(missed, ", ")
-		c.MarkUnknown("some injections found no target in time: change the timeline")
+		c.MarkUnknown("some injections found no target in time, or had no effect: change the timeline")
 	}
 	return c
-}
-
-// plannedInjections returns the number of the timeline's injections, by the names of its steps.
-func (t *Test) plannedInjections() map[string]int {
-	planned := map[string]int{}
-	for _, step := range t.Scenario.Timeline {
-		// A player that has not advanced has missed every injection.
-		cfg := timeline.Config{Timeline: timeline.Timeline{step}, Members: t.Members, Duration: t.TimeLimit}
-		planned[step.Name()] += timeline.NewPlayer(cfg).Missed()
-	}
-	return planned
 }
 
 // outcomeOf follows the injection that begins with start through the later operations of the nemesis.
 // An election can outlast its cause, so terms count until the first injection after the healing.
 func outcomeOf(start *history.Op, later []*history.Op) Outcome {
-	o := Outcome{Fault: start.Value.Fault, Index: start.Index, Begin: start.Begin, Healed: start.End}
+	o := newOutcome(start)
+	o.add(start)
+	o.Healed = start.End
+
 	var tookEffect, healed bool
 	for _, op := range later {
 		if op.Value.Term > start.Value.Term {
@@ -89,12 +83,7 @@ func outcomeOf(start *history.Op, later []*history.Op) Outcome {
 			continue
 		}
 
-		if op.Value.Observed != "" {
-			o.Observed = append(o.Observed, op.Value.Observed)
-		}
-		if op.Type != history.OK {
-			o.fail(op)
-		}
+		o.add(op)
 		switch op.F {
 		case opEffect:
 			tookEffect = op.Type == history.OK

@@ -100,3 +100,19 @@ func TestUnsupportedFaultIsRefusedByName(t *testing.T) {
 	test.Scenario.Timeline[0].Fault = timeline.Campaign
 	wantError(t, test.Validate(), "fault campaign")
 }
+
+func TestPageShowsTheRecordsOfAScenario(t *testing.T) {
+	test := twoPauses(t, "transport=dv")
+	test.Scenario.Timeline[0] = timeline.Step{Fault: timeline.SlowDisk, Target: timeline.Leader, Delay: time.Millisecond}
+
+	slow := value{Fault: "slow-disk leader", Parameters: "by 1ms", Victims: []string{"m2"}}
+	ops := []history.Op{opAt(1, opStart, slow), ended(history.Info, opAt(2, opEffect, value{})), opAt(3, opHeal, value{})}
+	ops[1].Error = "no sync"
+	for i := range ops {
+		ops[i].Process = history.Nemesis
+	}
+
+	e := mustCheck(t, storeHistory(t, Store(t.TempDir()), test, time.Now(), ops))
+	wantText(t, readPage(t, e.Dir, ReportFile), "slow-disk leader by 1ms</a><td>m2<td>1.00<td>3.50", "no effect: no sync",
+		"<td>pause leader<td>–<td>–<td>–", "not injected: it found no target in time")
+}

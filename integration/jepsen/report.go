@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/rig/faulttable"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
@@ -29,9 +30,10 @@ const (
 var pageFiles embed.FS
 
 var pages = template.Must(template.New("").Funcs(template.FuncMap{
-	"millis":  millis,
-	"seconds": func(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()) },
-	"exact":   func(d time.Duration) string { return fmt.Sprintf("%.4f", d.Seconds()) },
+	"millis":     millis,
+	"faultStyle": func() template.CSS { return faulttable.Style },
+	"seconds":    func(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()) },
+	"exact":      func(d time.Duration) string { return fmt.Sprintf("%.4f", d.Seconds()) },
 }).ParseFS(pageFiles, "pages/*"))
 
 // visualizationFile returns the file name of a checker's i-th visualization.
@@ -80,7 +82,8 @@ func writeIndex(e Entry) error {
 		Related              []Entry
 		Table, CellFlags     [][]string
 		Logs, Visualizations []string
-	}{Entry: e, Related: e.related()}
+		Faults               faulttable.Table
+	}{Entry: e, Related: e.related(), Faults: e.faultTable()}
 
 	// Glob fails only for a malformed pattern.
 	page.Logs, _ = fs.Glob(os.DirFS(e.Dir), "*/"+logFile)

@@ -245,6 +245,7 @@ func (r *recorder) recordValue(name string, value history.Value, do func(*histor
 		v := op.Value
 		if err := do(&v); err != nil {
 			op.Error = err.Error()
+			op.Value.Victims = v.Victims
 			return history.Info
 		}
 		op.Value = v

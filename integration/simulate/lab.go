@@ -98,8 +98,8 @@ type LabResult struct {
 	Messages int    // messages sent by raft
 	Bytes    uint64 // network bytes of frames, rows and acknowledgements
 
-	// Missed is the number of injections that found no target.
-	Missed int
+	// Faults holds the records of the injections. Those that last until the end count as healed then.
+	Faults []timeline.Record
 	// HasLeader reports whether there is a leader at the end of the simulation.
 	HasLeader bool
 	Failures  []Failure
@@ -274,7 +274,7 @@ func (t *labTrial) run() {
 	r.GaveUp = c.report.GaveUp - gaveUp
 	r.Messages = c.report.Messages - messages
 	r.Bytes = t.bytesSent() - bytes
-	r.Missed = t.faults.player.Missed()
+	r.Faults = t.faults.records()
 	r.HasLeader = c.leader() != nil
 }
 

@@ -147,9 +147,9 @@ func TestCrashesStrikeNomineesInEveryPhase(t *testing.T) {
 			if err != nil || len(r.Failures) > 0 || !r.HasLeader {
 				t.Fatalf("%s, arbiter %v: %+v, %v", phase, mode, r, err)
 			}
-			if alive := len((&injection{c: c}).alive()); alive != 4 || r.Missed != 0 {
+			if alive := len((&injection{c: c}).alive()); alive != 4 || timeline.Missed(r.Faults) != 0 {
 				t.Errorf("%s, arbiter %v: %d members run and %d faults were missed, want 4 and 0",
-					phase, mode, alive, r.Missed)
+					phase, mode, alive, timeline.Missed(r.Faults))
 			}
 		}
 	}

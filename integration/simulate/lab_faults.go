@@ -65,13 +65,22 @@ type labFaults struct {
 	alarm  *labAlarm
 	ends   map[*timeline.Injection][]func()
 	cuts   cuts
+
+	recorder timeline.Recorder
+	evidence map[*timeline.Injection][]evidence // of each victim, until the injection ends
+
 	// first is the time of the first injection. It is 0 for an empty timeline, and otherwise
 	// timeline.Never until then.
 	first time.Duration
 }
 
 func newLabFaults(t *labTrial, leader *member) *labFaults {
-	f := &labFaults{t: t, ends: map[*timeline.Injection][]func(){}, cuts: cuts{c: t.c}}
+	f := &labFaults{
+		t:        t,
+		ends:     map[*timeline.Injection][]func(){},
+		evidence: map[*timeline.Injection][]evidence{},
+		cuts:     cuts{c: t.c},
+	}
 	f.alarm = t.newAlarm(f.advance)
 	f.player = timeline.NewPlayer(timeline.Config{
 		Timeline: t.Timeline,
@@ -114,6 +123,7 @@ func (f *labFaults) advance() {
 
 func (f *labFaults) begin(in *timeline.Injection) {
 	f.first = min(f.first, f.t.now())
+	f.openRecord(in)
 
 	inject := memberFaultOf(in.Fault)
 	for _, rank := range in.Members {
@@ -124,6 +134,7 @@ func (f *labFaults) begin(in *timeline.Injection) {
 }
 
 func (f *labFaults) end(in *timeline.Injection) {
+	f.closeRecord(in)
 	for _, end := range f.ends[in] {
 		end()
 	}

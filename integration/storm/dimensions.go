@@ -1,6 +1,7 @@
 package storm
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -26,6 +27,17 @@ type dimension struct {
 	floatRange *[2]float64     // inclusive floating-point range
 	duration   *[2]time.Duration
 	isBool     bool
+
+	// labels holds the spelling in the scenario of each value of a variable that has lost its spaces.
+	labels map[string]string
+}
+
+// labelOf returns the text that stands for a value of the named dimension in reports.
+func labelOf(all []dimension, name, value string) string {
+	if i := indexOf(all, name); i >= 0 {
+		return cmp.Or(all[i].labels[value], value)
+	}
+	return value
 }
 
 // MaxMembers is the maximum cluster size.

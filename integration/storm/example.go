@@ -99,8 +99,8 @@ func (sum *Summary) chooseExample() example {
 	return seeds[(len(seeds)-1)/2]
 }
 
-// drawExample renders the chosen trials as SVG, with a lane for each member.
-func (sum *Summary) drawExample(trials example) ([]byte, error) {
+// drawExample returns a diagram of the chosen trials, with a lane for each member.
+func (sum *Summary) drawExample(trials example) (*measure.Lanes, error) {
 	if trials == nil {
 		return nil, fmt.Errorf("%w, because that needs a simulated one with at most %d members", errNoExample, maxLanes)
 	}
@@ -112,7 +112,7 @@ func (sum *Summary) drawExample(trials example) ([]byte, error) {
 	}
 	title = append(title, fmt.Sprintf("seed %d", seed))
 
-	lanes := measure.Lanes{
+	lanes := &measure.Lanes{
 		Title: strings.Join(title, ", "),
 		Note: "Time runs downward, and is not to scale. The words are those of raft's log, without pre-votes. " +
 			"A round is a term in which vote requests were delivered. A candidate also votes for itself. " +
@@ -128,7 +128,7 @@ func (sum *Summary) drawExample(trials example) ([]byte, error) {
 		chart := measure.LaneChart{Title: sum.caption(&trials[i]), Rows: laneRows(len(lanes.Names), log)}
 		lanes.Charts = append(lanes.Charts, chart)
 	}
-	return lanes.SVG(), nil
+	return lanes, nil
 }
 
 // caption describes a trial, and the range of the others in its cell.

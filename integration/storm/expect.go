@@ -31,7 +31,7 @@ type Expectation struct {
 var (
 	expectForm   = regexp.MustCompile(`^([a-z_]+)\.([a-z0-9]+)\s*(<=|>=|!=|<|>|=)\s*(.+?)(?:\s+where\s+(.+))?$`)
 	baselineForm = regexp.MustCompile(`^(?:(\S+?)\s*\*\s*)?baseline(?:\s*\+\s*(\S+))?$`)
-	whereForm    = regexp.MustCompile(`^\s*(\w+)\s*=\s*(\S+)\s*$`)
+	whereForm    = regexp.MustCompile(`^\s*(\w+)\s*=\s*(\S+|[^=]+?)\s*$`)
 	conjunction  = regexp.MustCompile(`\s+and\s+|,`)
 )
 

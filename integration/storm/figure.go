@@ -103,6 +103,21 @@ func (f *Figure) chooseAxes(s *Spec) (facets []string) {
 
 // Draw renders a figure as SVG.
 func (sum *Summary) Draw(f Figure) ([]byte, error) {
+	d, err := sum.arrange(f)
+	switch {
+	case err != nil:
+		return nil, err
+	case !f.Distribution:
+		return d.grid().SVG(), nil
+	case len(d.facets) > 0:
+		return nil, fmt.Errorf("a distribution would combine the values of %s: select one of each with --where",
+			strings.Join(d.facets, " and "))
+	}
+	return d.distributions(), nil
+}
+
+// arrange finds the places of the cells in a figure.
+func (sum *Summary) arrange(f Figure) (*drawing, error) {
 	if err := f.validate(sum.Spec); err != nil {
 		return nil, err
 	}
@@ -110,17 +125,10 @@ func (sum *Summary) Draw(f Figure) ([]byte, error) {
 	facets := f.chooseAxes(sum.Spec)
 	d := &drawing{Figure: f, sum: sum, facets: facets}
 	d.collect()
-
-	switch {
-	case len(d.series) == 0:
+	if len(d.series) == 0 {
 		return nil, ErrNothingToDraw
-	case !f.Distribution:
-		return d.grid(), nil
-	case len(facets) > 0:
-		return nil, fmt.Errorf("a distribution would combine the values of %s: select one of each with --where",
-			strings.Join(facets, " and "))
 	}
-	return d.distributions(), nil
+	return d, nil
 }
 
 // A series is a value of Figure.By on one side.
@@ -170,11 +178,15 @@ func appendNew[T comparable](all []T, x T) []T {
 	return append(all, x)
 }
 
+func (d *drawing) label(dimension, value string) string {
+	return labelOf(d.sum.Spec.dimensions, dimension, value)
+}
+
 // title names the scenario and the selected values.
 func (d *drawing) title() string {
 	words := []string{cmp.Or(d.Title, d.sum.Spec.Name)}
 	for _, name := range slices.Sorted(maps.Keys(d.Where)) {
-		words = append(words, name+"="+d.Where[name])
+		words = append(words, name+"="+d.label(name, d.Where[name]))
 	}
 
 	// A plot can be shown without its report, so it says itself that trials are missing.
@@ -192,7 +204,7 @@ func (d *drawing) title() string {
 }
 
 func (d *drawing) legend(s series) measure.Legend {
-	name := fmt.Sprintf("%s, %v", s.value, s.side)
+	name := fmt.Sprintf("%s, %v", d.label(d.By, s.value), s.side)
 	if d.By != "transport" && !d.Distribution {
 		name = d.By + "=" + name
 	}
@@ -232,14 +244,18 @@ func (d *drawing) distributions() []byte {
 	return measure.Distributions(title, d.axis(metric, metric), curves)
 }
 
-func (d *drawing) grid() []byte {
-	g := measure.Grid{
+func (d *drawing) grid() *measure.Grid {
+	g := &measure.Grid{
 		Title: d.title(),
 		Note: "Each point is one cell, and the horizontal axis is not to scale. " +
 			"Vertical bars are the 95% intervals of medians, or the range of fewer than six trials.",
 		XLabel: d.Over,
 	}
-	g.Ticks, g.Connected = sortByMagnitude(d.sum.Spec.values(d.Over, d.Where))
+	ticks, numeric := sortByMagnitude(d.sum.Spec.values(d.Over, d.Where))
+	g.Connected = numeric
+	for _, tick := range ticks {
+		g.Ticks = append(g.Ticks, d.label(d.Over, tick))
+	}
 	for _, s := range d.series {
 		g.Legend = append(g.Legend, d.legend(s))
 	}
@@ -254,13 +270,13 @@ func (d *drawing) grid() []byte {
 
 	for _, title := range d.titles {
 		for _, statistic := range d.Metrics {
-			g.Panels = append(g.Panels, d.panel(title, statistic, g.Ticks))
+			g.Panels = append(g.Panels, d.panel(title, statistic, ticks))
 		}
 	}
 	if slices.ContainsFunc(g.Panels, reachesInfinity) {
 		g.Note += " " + neverNote
 	}
-	return g.SVG()
+	return g
 }
 
 func reachesInfinity(p measure.Panel) bool {

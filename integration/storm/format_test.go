@@ -47,9 +47,7 @@ func TestReleasedRunStaysReadable(t *testing.T) {
 	if len(sum.Verdicts) != 2 || !sum.Verdicts[0].Holds() || !sum.Verdicts[1].Holds() {
 		t.Errorf("the verdicts are %+v, want the expectation to hold on both sides", sum.Verdicts)
 	}
-	if err := sum.Report(); err != nil {
-		t.Error(err)
-	}
+	wantText(t, reportText(t, sum, ReportFile), "The real trials have kept no record of their faults.", "at 0s: kill leader")
 }
 
 // checkResults compares results with a file, in which it finds the metrics by the names of their columns.

@@ -16,6 +16,8 @@ import (
 const (
 	// maxLaneRows bounds the rows of events that are drawn for a trial.
 	maxLaneRows = 30
+	// maxKeptInjections bounds the injections of each step that are drawn in addition to those rows.
+	maxKeptInjections = 5
 	// rowSpan bounds the time between the first and the last event of a row.
 	rowSpan = 25 * time.Millisecond
 )
@@ -50,12 +52,14 @@ type eventRow struct {
 	measure.LaneRow
 	at   time.Duration
 	what string // what its events have in common: a phrase of the log, or the text of a fault
+	kept bool   // the row is never omitted
 }
 
 // A laneBuilder turns events into rows. Consecutive events of one kind share a row.
 type laneBuilder struct {
 	states []int // by member
 	begun  map[*timeline.Injection]time.Duration
+	struck map[int]int // the number of injections so far, by the index of their step
 	rows   []eventRow
 }
 
@@ -66,7 +70,11 @@ func laneRows(members int, log []simulate.LabEvent) []measure.LaneRow {
 		start = len(log)
 	}
 
-	b := laneBuilder{states: make([]int, members), begun: map[*timeline.Injection]time.Duration{}}
+	b := laneBuilder{
+		states: make([]int, members),
+		begun:  map[*timeline.Injection]time.Duration{},
+		struck: map[int]int{},
+	}
 	b.addWarmUp(log[:start])
 	for i := start; i < len(log); i++ {
 		e := &log[i]
@@ -122,6 +130,8 @@ func (b *laneBuilder) addFault(e *simulate.LabEvent) {
 	text := "Fault: " + e.Fault.String()
 	if e.Fault.End {
 		text = "End of fault: " + e.Fault.String()
+	} else {
+		b.struck[e.Fault.Index]++
 	}
 
 	if last := &b.rows[len(b.rows)-1]; last.what == text {
@@ -130,6 +140,7 @@ func (b *laneBuilder) addFault(e *simulate.LabEvent) {
 		row := b.addRow(e.At, text)
 		row.Cells = nil
 		row.Text = text
+		row.kept = b.struck[e.Fault.Index] <= maxKeptInjections
 	}
 
 	// A member that restarts logs its new role.
@@ -163,27 +174,34 @@ func (b *laneBuilder) addLine(e *simulate.LabEvent, what string) {
 	}
 }
 
-// excerpt returns at most maxLaneRows of the rows, and says how many it has omitted. It begins with the first
-// row, unless the election with the most candidates would then be cut off.
+// excerpt returns maxLaneRows consecutive rows and those that are kept, and says how many it has omitted. It begins
+// with the first row, unless the election with the most candidates would then be cut off.
 func excerpt(rows []eventRow) (shown []measure.LaneRow) {
-	omit := func(n int) {
-		if n > 0 {
-			text := fmt.Sprintf("… %s omitted; raftdv-lab storm replay --trace prints all events", count(n, "row"))
-			shown = append(shown, measure.LaneRow{Text: text})
-		}
-	}
-
 	from, to := largestElection(rows)
 	if to <= maxLaneRows {
 		from = 0
 	}
-	to = min(from+maxLaneRows, len(rows))
+	to = from + maxLaneRows
 
-	omit(from)
-	for _, row := range rows[from:to] {
+	omitted := 0
+	hint := "; raftdv-lab storm replay --trace prints all events"
+	endOmission := func() {
+		if omitted > 0 {
+			shown = append(shown, measure.LaneRow{Text: fmt.Sprintf("… %s omitted%s", count(omitted, "row"), hint)})
+			omitted = 0
+			hint = ""
+		}
+	}
+
+	for i, row := range rows {
+		if !row.kept && (i < from || i >= to) {
+			omitted++
+			continue
+		}
+		endOmission()
 		shown = append(shown, row.LaneRow)
 	}
-	omit(len(rows) - to)
+	endOmission()
 	return shown
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v4"
 
@@ -26,6 +27,7 @@ func (p *parser) matrix(root *yaml.Node) {
 		values[i] = []string{d.defaultValue}
 		if _, v := entry(m, d.name); v != nil {
 			values[i] = p.values(v, join("matrix", d.name), d)
+			p.rememberSpellings(v, d)
 		}
 		if size *= max(len(values[i]), 1); size > maxCells {
 			p.problem(m, "matrix", "more than %d parameter combinations: remove some values", maxCells)
@@ -58,10 +60,7 @@ func (p *parser) matrix(root *yaml.Node) {
 // values returns the values that the YAML node v lists for parameter d, in their canonical
 // spelling.
 func (p *parser) values(v *yaml.Node, where string, d *dimension) (all []string) {
-	list := []*yaml.Node{v}
-	if v.Kind == yaml.SequenceNode {
-		list = v.Content
-	}
+	list := elements(v)
 	for i, v := range list {
 		at := where
 		if len(list) > 1 {
@@ -78,6 +77,26 @@ func (p *parser) values(v *yaml.Node, where string, d *dimension) (all []string)
 		}
 	}
 	return all
+}
+
+// elements returns the elements of a list, or else the node itself.
+func elements(n *yaml.Node) []*yaml.Node {
+	if n.Kind == yaml.SequenceNode {
+		return n.Content
+	}
+	return []*yaml.Node{n}
+}
+
+// rememberSpellings records where and how the matrix lists the values of a dimension.
+func (p *parser) rememberSpellings(values *yaml.Node, d *dimension) {
+	d.labels = map[string]string{}
+	for _, v := range elements(values) {
+		value, _ := d.parse(v.Value) // p.values reports the error.
+		p.matrixValues[[2]string{d.name, value}] = v
+		if words := strings.Fields(v.Value); len(words) > 1 {
+			d.labels[value] = strings.Join(words, " ")
+		}
+	}
 }
 
 // An exclusion is an entry of the specification's exclude list. It matches a parameter combination
@@ -131,12 +150,12 @@ func (p *parser) checkCombinations(root, m *yaml.Node, out []exclusion) {
 			p.problem(list.Content[i], fmt.Sprintf("exclude[%d]", i), "the exclusion matches no parameter combination")
 		}
 	}
-	say := func(dimension, format string, args ...any) {
-		_, v := entry(m, dimension)
-		p.problem(cmp.Or(v, m), join("matrix", dimension), format, args...)
-	}
 	for i := range p.spec.Cells {
 		c := &p.spec.Cells[i]
+		say := func(dimension, format string, args ...any) {
+			p.problem(cmp.Or(p.listed(dimension, c), m), join("matrix", dimension), format, args...)
+		}
+
 		if m, err := sim.ModelByName(c.Value("link")); err == nil && m.Medium.Lossless && c.float("loss") > 0 {
 			say("loss", "%s is invalid for the lossless link %s: exclude the combination", c.Value("loss"), m.Name)
 		}

@@ -75,7 +75,7 @@ var metrics = []metric{
 		about:         "bytes of frames, rows and acknowledgements per acknowledged write, without packet headers",
 		simulatedOnly: true,
 	},
-	{name: "missed", unit: "faults", about: "faults that were not injected, because they found no target in time"},
+	{name: "missed", unit: "faults", about: "faults that found no target in time, or had no effect"},
 	{
 		name:  "failed",
 		unit:  "trials",

@@ -20,13 +20,17 @@ const layoutFaults = `(() => {
 	for (const svg of document.querySelectorAll("svg")) {
 		for (const text of svg.querySelectorAll("text")) {
 			if (box(text).right > box(svg).right || box(text).top < box(svg).top) faults.push("cut: " + text.textContent)
+			const size = parseFloat(getComputedStyle(text).fontSize) * box(svg).width / svg.viewBox.baseVal.width
+			if (size > 0 && size < 9.5) faults.push("text of " + size.toFixed(1) + " pixels")
 		}
-		const colours = [...svg.querySelectorAll(":scope > circle")].map(c => getComputedStyle(c).fill)
+	}
+	for (const legend of document.querySelectorAll(".legend")) {
+		const colours = [...legend.querySelectorAll("circle")].map(c => getComputedStyle(c).fill)
 		if (new Set(colours).size < colours.length) faults.push("two series have one color")
 	}
 	for (const a of document.querySelectorAll("g > text.faint[transform]")) {
 		const b = a.nextElementSibling, slanted = a.getAttribute("transform").includes("rotate")
-		if (!b.matches(".faint")) continue
+		if (!b.matches(".faint") || a.getCTM().e == b.getCTM().e) continue
 		const distance = (b.getCTM().e - a.getCTM().e) / Math.hypot(a.getCTM().a, a.getCTM().b)
 		const needed = slanted ? a.getBBox().height : (a.getBBox().width + b.getBBox().width) / 2 + 4
 		if (distance < needed) faults.push("ticks run together: " + a.textContent)
@@ -84,7 +88,7 @@ expect: [time_to_leader.max < 1ms]
 		page.Eval("document.body.textContent", &text)
 		wanted := []string{
 			fmt.Sprintf("Incomplete: %d of %d simulated trials", len(s.Cells), s.Trials()),
-			"but not all trials have run", "ops.p50 (1/s)", "results.csv", sum.Verdicts[0].Replay,
+			"but not all trials have run", "ops.p50 (1/s)", "results.csv", "kill leaderm", sum.Verdicts[0].Replay,
 		}
 		if name == "series" {
 			wanted = append(wanted, "auto2ms5ms10ms20ms30ms50ms80ms")

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,7 +26,7 @@ const maxProblems = 100
 // Parse parses a specification in YAML. A returned error has type *SpecError and gives the
 // position, the cause and the allowed values for each problem.
 func Parse(file string, text []byte) (*Spec, error) {
-	p := &parser{file: file, spec: &Spec{Text: text, File: file}}
+	p := &parser{file: file, spec: &Spec{Text: text, File: file}, matrixValues: map[[2]string]*yaml.Node{}}
 	if root := p.read(text); root != nil && p.validate(root) {
 		p.fill(root)
 	}
@@ -41,6 +40,8 @@ type parser struct {
 	file     string
 	spec     *Spec
 	problems []Problem
+
+	matrixValues map[[2]string]*yaml.Node // by dimension and canonical value
 }
 
 func (p *parser) problem(n *yaml.Node, where, format string, args ...any) {
@@ -179,7 +180,8 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 				"list the values in the matrix, like x: [...], and write $x")
 			return
 		}
-		p.problem(n, where, "the value is %s, but must be %s", article(k.Got), strings.Join(articles(k.Want), " or "))
+		p.problem(n, where, "the value is %s, but must be %s%s",
+			article(k.Got), strings.Join(articles(k.Want), " or "), exampleOf(e.InstanceLocation))
 	case *kind.Pattern:
 		if k.Want == timePattern {
 			p.problem(n, where, "%q is not a duration: include a unit, like 1.5s or 200ms", k.Got)
@@ -273,6 +275,33 @@ func known(at []string) []string {
 		s = items
 	}
 	return slices.Sorted(maps.Keys(s["properties"].(object)))
+}
+
+// examples shows the form of the value of each key of a scenario.
+var examples = map[string]string{
+	"name":         "first-try",
+	"claim":        "'etcd-dv recovers sooner.'",
+	"matrix":       "{transport: [stock, dv], members: 5}",
+	"exclude":      "[{members: 5, rtt: 30ms}]",
+	"sites":        "{east: m1+m2, west: m3}",
+	"distances":    "{east<->west: 40ms}",
+	"first_leader": "m1",
+	"priorities":   "{m1: 10}",
+	"timeline":     "[{at: 1s, fault: kill, target: leader}]",
+	"seeds":        "{first: 1, count: 20}",
+	"warm_up":      "2s",
+	"duration":     "5s",
+	"workload":     "{rate: 100, size: 64}",
+	"baseline":     "stock",
+	"expect":       "[rounds.max <= 3]",
+}
+
+// exampleOf returns a clause with an example of the scenario's key under which a location is.
+func exampleOf(at []string) string {
+	if len(at) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", like %s: %s", at[0], examples[at[0]])
 }
 
 func article(jsonType string) string {
@@ -413,31 +442,48 @@ func (p *parser) expectations(root *yaml.Node) {
 	}
 }
 
-// report records each line of err, which may be nil, as a problem.
+// report records each line of err, which may be nil, as a problem at the node n.
 func (p *parser) report(n *yaml.Node, where string, err error) {
 	if err == nil {
 		return
 	}
 	for line := range strings.SplitSeq(err.Error(), "\n") {
-		p.problem(culprit(n, line), where, "%s", line)
+		p.problem(n, where, "%s", line)
 	}
 }
 
-var firstQuotation = regexp.MustCompile(`"(.+?)"`)
-
-// culprit returns the value in a mapping whose key begins a message, or else the one that the message quotes. If
-// there is none, it returns n.
-func culprit(n *yaml.Node, message string) *yaml.Node {
-	name, _, _ := strings.Cut(message, ": ")
-	if _, value := entry(n, name); value != nil {
-		return value
+// reportKeys is like report, for the errors that a mapping causes in a cell. It records a *timeline.KeyError where the
+// mapping has that key. If a variable supplies the key's value, that is in the matrix.
+func (p *parser) reportKeys(mapping *yaml.Node, c *Cell, where string, err error) {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, err := range joined.Unwrap() {
+			p.reportKeys(mapping, c, where, err)
+		}
+		return
 	}
 
-	quotation := firstQuotation.FindStringSubmatch(message)
-	for i := 1; quotation != nil && n != nil && i < len(n.Content); i += 2 {
-		if n.Kind == yaml.MappingNode && strings.Contains(n.Content[i].Value, quotation[1]) {
-			return n.Content[i]
+	var culprit *yaml.Node
+	if e, ok := errors.AsType[*timeline.KeyError](err); ok {
+		_, culprit = entry(mapping, e.Key)
+		if !e.Unwanted {
+			culprit = p.source(culprit, c)
 		}
 	}
+	p.report(cmp.Or(culprit, mapping), where, err)
+}
+
+// source returns the cell's value in the matrix if n, which may be nil, is a variable. Otherwise it returns n.
+func (p *parser) source(n *yaml.Node, c *Cell) *yaml.Node {
+	if n == nil {
+		return nil
+	}
+	if name, isVariable := strings.CutPrefix(n.Value, "$"); isVariable {
+		return cmp.Or(p.listed(name, c), n)
+	}
 	return n
+}
+
+// listed returns the cell's value of a dimension in the matrix, or nil if it is the default.
+func (p *parser) listed(dimension string, c *Cell) *yaml.Node {
+	return p.matrixValues[[2]string{dimension, c.Value(dimension)}]
 }

@@ -21,7 +21,8 @@ func (p *parser) priorities(root *yaml.Node, c *Cell, topology *timeline.Topolog
 	p.readEntries(root, "priorities", c, func(group, value string) error {
 		priority, err := strconv.Atoi(canonical(value))
 		if err != nil || placement.CheckPriority(group, priority) != nil {
-			return fmt.Errorf("%q: use an integer from %d to %d", value, placement.MinPriority, placement.MaxPriority)
+			message := fmt.Sprintf("%q: use an integer from %d to %d", value, placement.MinPriority, placement.MaxPriority)
+			return &timeline.KeyError{Key: group, Message: message}
 		}
 
 		for name := range strings.SplitSeq(string(topology.Resolve(timeline.Target(group))), "+") {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // realOverhead estimates the time that a cluster of real processes takes to start, recover and stop.
@@ -114,11 +115,15 @@ func (t *realRunner) Try(trial uint64) (Result, error) {
 		return Result{}, ErrInterrupted
 	case errors.Is(err, clusterbench.ErrUnavailable):
 		return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
-	case err != nil:
-		// The failure is a result, because the experiment may be looking for failures.
-		return failed(trial, err.Error()), nil
 	}
-	return t.spec.realResult(trial, &r), nil
+
+	result := t.spec.realResult(trial, &r)
+	if err != nil {
+		// The failure is a result, because the experiment may be looking for failures.
+		result = failed(trial, err.Error())
+	}
+	result.Faults = r.Faults
+	return result, nil
 }
 
 func (s *Spec) realResult(trial uint64, r *clusterbench.TrialResult) Result {
@@ -138,6 +143,6 @@ func (s *Spec) realResult(trial uint64, r *clusterbench.TrialResult) Result {
 		"ops":            float64(r.Acked) / s.Duration.Seconds(),
 		"latency":        optionalMillis(r.Latencies.Median),
 		"tail_latency":   optionalMillis(r.Latencies.P99),
-		"missed":         float64(r.Missed),
+		"missed":         float64(timeline.Missed(r.Faults)),
 	})
 }

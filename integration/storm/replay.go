@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/faulttable"
+	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/simulate"
 	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
@@ -35,7 +37,11 @@ func (s *Spec) Replay(w io.Writer, dir string, trial uint64, trace bool) error {
 	}
 	printEvents(w, events)
 	s.printReplay(w, Simulated, &again, stored)
+	if err := printFaults(w, "the replay", again.Faults); err != nil {
+		return err
+	}
 
+	fmt.Fprintln(w)
 	switch {
 	case stored == nil:
 		fmt.Fprintln(w, "no stored result for this simulation")
@@ -47,10 +53,14 @@ func (s *Spec) Replay(w io.Writer, dir string, trial uint64, trace bool) error {
 	return nil
 }
 
-// ReplayReal runs a trial again with a RealRunner, and prints its result beside the one stored in dir. It returns an
-// error if the trial fails for more than the lack of a leader.
+// ReplayReal runs a trial again with a RealRunner, and prints its result and its faults beside those stored in dir.
+// It returns an error if the trial fails for more than the lack of a leader.
 func (s *Spec) ReplayReal(w io.Writer, dir string, trial uint64, runner Runner) error {
 	stored, err := s.find(dir, Real, trial)
+	if err != nil {
+		return err
+	}
+	faults, err := readFaults(Real.faults(dir), trial)
 	if err != nil {
 		return err
 	}
@@ -60,7 +70,11 @@ func (s *Spec) ReplayReal(w io.Writer, dir string, trial uint64, runner Runner) 
 	}
 
 	s.printReplay(w, Real, &again, stored)
-	fmt.Fprintln(w, "Real processes repeat the faults of a trial, but not its exact timing.")
+	err = errors.Join(printFaults(w, "the replay", again.Faults), printFaults(w, "the stored trial", faults[trial]))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(w, "\nReal processes repeat the faults of a trial, but not its exact timing.")
 	if again.aborted() {
 		return fmt.Errorf("the trial has failed: %s", again.Failure)
 	}
@@ -121,4 +135,13 @@ func (s *Spec) printReplay(w io.Writer, side Side, again, stored *Result) {
 	for i, name := range s.header() {
 		fmt.Fprintln(w, strings.TrimSpace(fmt.Sprintf(format, name, left[i], right[i])))
 	}
+}
+
+// printFaults prints the records of a trial, if it has any.
+func printFaults(w io.Writer, of string, records []timeline.Record) error {
+	if len(records) == 0 {
+		return nil
+	}
+	fmt.Fprintf(w, "\nFaults of %s\n", of)
+	return faulttable.Write(w, records)
 }

@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"html/template"
+	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/raftdv/dv/integration/rig/faulttable"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
@@ -51,9 +53,10 @@ func breakable(name string) template.HTML {
 	return template.HTML(strings.ReplaceAll(template.HTMLEscapeString(name), ".", "<wbr>."))
 }
 
-// A picture is a figure of the page, with the commands that repeat the trials in it.
+// A picture is a figure of the page, with the commands that repeat the trials in it. A note replaces a missing figure.
 type picture struct {
-	SVG      template.HTML
+	Figure   template.HTML
+	Note     string
 	Commands []string
 }
 
@@ -75,31 +78,51 @@ func (sum *Summary) Report() error {
 
 	var figures []picture
 	trials := sum.chooseExample()
-	if svg, err := sum.drawExample(trials); errors.Is(err, errNoExample) {
-		figures = append(figures, picture{SVG: template.HTML("(" + template.HTMLEscapeString(err.Error()) + ")")})
-	} else {
-		write(TrialFile, svg, err)
-		lanes := picture{SVG: template.HTML(svg)} // drawExample has escaped all text.
+	switch lanes, err := sum.drawExample(trials); {
+	case errors.Is(err, errNoExample):
+		figures = append(figures, picture{Note: err.Error()})
+	case err != nil:
+		errs = append(errs, err)
+	default:
+		write(TrialFile, lanes.SVG(), nil)
+		figure := picture{Figure: lanes.HTML()}
 		for _, r := range trials {
-			lanes.Commands = append(lanes.Commands, sum.command(Simulated, r.Trial)+" --trace")
+			figure.Commands = append(figure.Commands, sum.command(Simulated, r.Trial)+" --trace")
 		}
-		figures = append(figures, lanes)
+		figures = append(figures, figure)
 	}
 
 	for _, p := range plots {
-		svg, err := sum.Draw(Figure{Metrics: p.metrics})
-		if !errors.Is(err, ErrNothingToDraw) {
-			write(p.file, svg, err)
-			figures = append(figures, picture{SVG: template.HTML(svg)}) // Draw has escaped all text.
+		if d, err := sum.arrange(Figure{Metrics: p.metrics}); err == nil {
+			grid := d.grid()
+			write(p.file, grid.SVG(), nil)
+			figures = append(figures, picture{Figure: grid.HTML()})
+		} else if !errors.Is(err, ErrNothingToDraw) {
+			errs = append(errs, err)
 		}
 	}
 
-	content, err := sum.page(meta, figures)
+	content, err := sum.page(meta, figures, trials)
 	write(ReportFile, content, err)
 	content, err = sum.json(meta)
 	write(jsonFile, content, err)
 	write(replayFile, sum.replays(), nil)
 	return errors.Join(errs...)
+}
+
+// removeReport removes the files that Report has written to dir.
+func removeReport(dir string) error {
+	names := []string{ReportFile, jsonFile, replayFile, TrialFile}
+	for _, p := range plots {
+		names = append(names, p.file)
+	}
+
+	for _, name := range names {
+		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // replays lists the command that repeats each trial.
@@ -125,10 +148,20 @@ func (sum *Summary) narrowTables() (tables [][][]string) {
 	return tables
 }
 
-func (sum *Summary) page(meta Meta, figures []picture) ([]byte, error) {
+func (sum *Summary) page(meta Meta, figures []picture, drawn example) ([]byte, error) {
 	var files []string
+	var faults []faultList
 	for _, totals := range sum.Sides {
+		list, err := sum.listFaults(totals.Side, drawn)
+		if err != nil {
+			return nil, err
+		}
+		faults = append(faults, list)
+
 		files = append(files, totals.Side.results(""))
+		if len(list.Trials) > 0 {
+			files = append(files, totals.Side.faults(""))
+		}
 	}
 
 	descriptions := map[string]string{}
@@ -138,15 +171,19 @@ func (sum *Summary) page(meta Meta, figures []picture) ([]byte, error) {
 
 	var b bytes.Buffer
 	err := page.Execute(&b, map[string]any{
-		"Spec":     sum.Spec,
-		"Sides":    sum.Sides,
-		"Verdicts": sum.Verdicts,
-		"Meta":     meta,
-		"Figures":  figures,
-		"Tables":   sum.narrowTables(),
-		"Files":    append(files, jsonFile, replayFile, specFile),
-		"Note":     tableNote,
-		"Metrics":  descriptions,
+		"Spec":      sum.Spec,
+		"Sides":     sum.Sides,
+		"Verdicts":  sum.Verdicts,
+		"Meta":      meta,
+		"Figures":   figures,
+		"HasFaults": sum.Spec.hasFaults(),
+		"Faults":    faults,
+		"Timelines": sum.Spec.timelines(),
+		"Styles":    []template.CSS{measure.PageStyle, faulttable.Style},
+		"Tables":    sum.narrowTables(),
+		"Files":     append(files, jsonFile, replayFile, specFile),
+		"Note":      tableNote,
+		"Metrics":   descriptions,
 	})
 	return b.Bytes(), err
 }
@@ -162,13 +199,14 @@ type jsonReport struct {
 }
 
 type jsonVerdict struct {
-	Expect      string `json:"expect"`
-	Side        Side   `json:"side"`
-	Holds       bool   `json:"holds"`
-	NotMeasured bool   `json:"not_measured,omitempty"`
-	Detail      string `json:"detail"`
-	Incomplete  bool   `json:"incomplete,omitempty"`
-	Replay      string `json:"replay,omitempty"`
+	Expect       string `json:"expect"`
+	Side         Side   `json:"side"`
+	Holds        bool   `json:"holds"`
+	NotMeasured  bool   `json:"not_measured,omitempty"`
+	Inconclusive bool   `json:"inconclusive,omitempty"`
+	Detail       string `json:"detail"`
+	Incomplete   bool   `json:"incomplete,omitempty"`
+	Replay       string `json:"replay,omitempty"`
 }
 
 // A jsonCell holds the swept values of a cell, and the metrics that it has on one side.
@@ -202,13 +240,14 @@ func (sum *Summary) json(meta Meta) ([]byte, error) {
 	report := jsonReport{Name: sum.Spec.Name, Claim: sum.Spec.Claim, Sides: sum.Sides, Meta: meta}
 	for _, v := range sum.Verdicts {
 		report.Verdicts = append(report.Verdicts, jsonVerdict{
-			Expect:      v.Text,
-			Side:        v.Side,
-			Holds:       v.Holds(),
-			NotMeasured: v.Unmeasured,
-			Detail:      v.Detail(),
-			Incomplete:  v.Incomplete,
-			Replay:      v.Replay,
+			Expect:       v.Text,
+			Side:         v.Side,
+			Holds:        v.Holds(),
+			NotMeasured:  v.Unmeasured,
+			Inconclusive: v.Inconclusive(),
+			Detail:       v.Detail(),
+			Incomplete:   v.Incomplete,
+			Replay:       v.Replay,
 		})
 	}
 	for cell, side := range sum.measured() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // A Result holds the measurements of one trial, which is one execution of the experiment with one
@@ -23,6 +24,8 @@ type Result struct {
 	Values []float64
 	// Failure describes in one line why the simulation failed. It is empty on success.
 	Failure string
+	// Faults holds the records of the trial's faults. They have their own file, so a stored result lacks them.
+	Faults []timeline.Record
 }
 
 // noLeader is the failure of a trial at whose end the cluster has no leader.

@@ -38,8 +38,8 @@ type RunConfig struct {
 
 // Progress describes the progress of a run.
 type Progress struct {
-	// Done is the number of simulations with results, out of Total. Before counts results from
-	// earlier invocations, and Failed the failures in this one.
+	// Done is the number of simulations with results, out of Total. Before counts those of earlier
+	// invocations, and Failed the failures among all.
 	Done, Total, Before, Failed uint64
 	// Elapsed is the duration of this invocation. Left is the estimated remaining time, or zero if
 	// unknown.
@@ -72,7 +72,7 @@ func (c *RunConfig) Validate() error {
 }
 
 // Run runs the simulations that have no results yet. If ctx is canceled, Run waits for those in
-// progress.
+// progress. The first new result removes the directory's report, which it outdates.
 func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -85,7 +85,7 @@ func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 		return err
 	}
 	defer unlock()
-	st, err := openStore(s, cfg.Shard, cfg.Side.results(cfg.Dir))
+	st, err := openStore(s, cfg.Shard, cfg.Side, cfg.Dir)
 	if err != nil {
 		return err
 	}
@@ -97,6 +97,9 @@ func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 		r.progress.Total++
 		if st.done(trial) {
 			r.progress.Before++
+		}
+		if st.failed[trial] {
+			r.progress.Failed++
 		}
 	}
 	r.progress.Done = r.progress.Before
@@ -142,7 +145,12 @@ func (r *running) take() (trial uint64, ok bool) {
 func (r *running) put(res *Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if !r.st.added {
+		// If this process is killed, no report may remain that lacks its results.
+		r.err = errors.Join(r.err, removeReport(r.cfg.Dir))
+	}
 	r.err = errors.Join(r.err, r.st.add(res))
+
 	p := &r.progress
 	p.Done++
 	if res.Failure != "" {

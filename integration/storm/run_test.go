@@ -270,3 +270,32 @@ func TestEverySimulationBelongsToExactlyOneShard(t *testing.T) {
 		}
 	}
 }
+
+func TestResumedRunCountsStoredFailuresAndLeavesNoOutdatedReport(t *testing.T) {
+	s := mustParse(t, "{name: x, seeds: {count: 3}}")
+	dir := newRun(t, s)
+	fail := func(trial uint64) (Result, error) { return failed(trial, "planted"), nil }
+	if err := summarize(t, s, dir, Selection{Seeds: 2}, fail).Report(); err != nil {
+		t.Fatal(err)
+	}
+
+	err := s.Run(t.Context(), RunConfig{
+		Dir: dir,
+		New: func() (Runner, error) { return tryFunc(fail), nil },
+		Progress: func(p Progress) {
+			if p.Done != 3 || p.Failed != 3 {
+				t.Errorf("the progress is %+v, want three failed trials", p)
+			}
+
+			// The process could be killed now.
+			for _, name := range []string{ReportFile, jsonFile, replayFile, "outages.svg"} {
+				if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+					t.Errorf("%s still describes two trials", name)
+				}
+			}
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -39,6 +39,14 @@ func (s Side) results(dir string) string {
 	return filepath.Join(dir, resultsFile)
 }
 
+// faults returns the path of the side's file of faults in a run's directory.
+func (s Side) faults(dir string) string {
+	if s == Real {
+		return filepath.Join(dir, realFaultsFile)
+	}
+	return filepath.Join(dir, faultsFile)
+}
+
 // A Selection is a part of a scenario's trials. The zero value selects all trials in the simulator.
 type Selection struct {
 	Side Side

@@ -1,6 +1,7 @@
 package storm
 
 import (
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -29,7 +30,8 @@ func (p *parser) topology(root *yaml.Node, c *Cell) *timeline.Topology {
 	distancesAreValid := p.readEntries(root, "distances", c, func(between, value string) error {
 		rtt, err := time.ParseDuration(value)
 		if err != nil || rtt < minRTT || rtt > maxRTT {
-			return fmt.Errorf("%q: use a round-trip time from %v to %v, like 40ms", value, minRTT, maxRTT)
+			message := fmt.Sprintf("%q: use a round-trip time from %v to %v, like 40ms", value, minRTT, maxRTT)
+			return &timeline.KeyError{Key: between, Message: message}
 		}
 		return topology.AddDistance(timeline.Target(between), rtt)
 	})
@@ -41,7 +43,7 @@ func (p *parser) topology(root *yaml.Node, c *Cell) *timeline.Topology {
 }
 
 // readEntries calls add for each entry of the named mapping, with the cell's values in the place of
-// variables. It reports whether all entries are valid.
+// variables. It reports whether all entries are valid. For an invalid value, add returns a *timeline.KeyError.
 func (p *parser) readEntries(root *yaml.Node, name string, c *Cell, add func(key, value string) error) bool {
 	_, mapping := entry(root, name)
 
@@ -50,12 +52,18 @@ func (p *parser) readEntries(root *yaml.Node, name string, c *Cell, add func(key
 		r := cellReader{cell: c, mapping: mapping}
 		value := r.text(key.Value)
 		if r.err != nil {
-			p.report(key, name, r.err)
+			p.reportKeys(mapping, c, name, r.err)
 			valid = false
-		} else if err := add(key.Value, value); err != nil {
-			p.report(key, join(name, key.Value), err)
-			valid = false
+			continue
 		}
+
+		err := add(key.Value, value)
+		if _, inValue := errors.AsType[*timeline.KeyError](err); inValue {
+			p.reportKeys(mapping, c, join(name, key.Value), err)
+		} else {
+			p.report(key, join(name, key.Value), err)
+		}
+		valid = valid && err == nil
 	}
 	return valid
 }
@@ -87,7 +95,7 @@ func (p *parser) firstLeader(root *yaml.Node, c *Cell) string {
 	}
 
 	_, err := timeline.ParseMember(name, c.int("members"))
-	p.report(value, key, err)
+	p.report(p.source(value, c), key, err)
 	return name
 }
 

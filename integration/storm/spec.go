@@ -112,11 +112,18 @@ func (c *Cell) String() string {
 	return c.describe(names)
 }
 
-// describe lists c's values in the named dimensions.
-func (c *Cell) describe(dimensions []string) string {
+// label is like Value, but returns the text for reports.
+func (c *Cell) label(dimension string) string {
+	return labelOf(c.dimensions, dimension, c.Value(dimension))
+}
+
+// describe lists the labels of c's values in the named dimensions.
+func (c *Cell) describe(dimensions []string) string { return list(dimensions, c.label) }
+
+func list(dimensions []string, valueOf func(dimension string) string) string {
 	var all []string
 	for _, name := range dimensions {
-		all = append(all, name+"="+c.Value(name))
+		all = append(all, name+"="+valueOf(name))
 	}
 	return strings.Join(all, " ")
 }
@@ -125,7 +132,7 @@ func (c *Cell) describe(dimensions []string) string {
 func (c *Cell) describeWithout(dimension string) string {
 	names := without(namesOf(c.dimensions), dimension)
 	slices.Sort(names)
-	return c.describe(names)
+	return list(names, c.Value)
 }
 
 func without(names []string, omitted ...string) []string {

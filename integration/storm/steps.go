@@ -38,7 +38,10 @@ var stepKeys = []struct{ name, about string }{
 // noFault is the fault of a step that does nothing.
 const noFault = "none"
 
-var variableName = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)
+var (
+	wordInName   = regexp.MustCompile(`[a-z][a-z0-9_]*`)
+	variableName = regexp.MustCompile(`^` + wordInName.String() + `$`)
+)
 
 // variables completes the dimensions with the other keys of the matrix.
 func (p *parser) variables(root *yaml.Node) {
@@ -87,8 +90,6 @@ func mentions(n *yaml.Node, value string) bool {
 // timelines gives each cell its workload, its first leader, its distances, its priorities and its timeline.
 func (p *parser) timelines(root *yaml.Node) {
 	_, workload := entry(root, "workload")
-	_, matrix := entry(root, "matrix")
-	_, presetChoice := entry(matrix, "fault")
 
 	for i := range p.spec.Cells {
 		c := &p.spec.Cells[i]
@@ -96,7 +97,7 @@ func (p *parser) timelines(root *yaml.Node) {
 		r := cellReader{cell: c, mapping: workload}
 		c.Rate = r.integer("rate", defaultRate, 1, maxRate)
 		c.Size = r.integer("size", defaultSize, simulate.MinWriteSize, maxSize)
-		p.report(workload, "workload", r.err)
+		p.reportKeys(workload, c, "workload", r.err)
 
 		c.FirstLeader = p.firstLeader(root, c)
 		topology := p.topology(root, c)
@@ -110,10 +111,10 @@ func (p *parser) timelines(root *yaml.Node) {
 		preset.Heartbeat = c.time("heartbeat")
 		for _, step := range preset.Timeline(topology.Members) {
 			c.Timeline = append(c.Timeline, step)
-			p.report(presetChoice, "preset "+preset.Name, step.Validate(topology.Members, p.spec.Duration))
+			p.report(p.listed("fault", c), "preset "+preset.Name, step.Validate(topology.Members, p.spec.Duration))
 		}
 		for k, step := range stepsOf(root) {
-			p.report(step, fmt.Sprintf("timeline[%d]", k), c.addStep(step, topology, p.spec.Duration))
+			p.reportKeys(step, c, fmt.Sprintf("timeline[%d]", k), c.addStep(step, topology, p.spec.Duration))
 		}
 	}
 }
@@ -163,8 +164,15 @@ type cellReader struct {
 	err     error      // lists all invalid values
 }
 
+// invalid records a problem of the key's value.
 func (r *cellReader) invalid(key, format string, args ...any) {
-	r.err = errors.Join(r.err, fmt.Errorf(key+": "+format, args...))
+	r.err = errors.Join(r.err, &timeline.KeyError{Key: key, Message: key + ": " + fmt.Sprintf(format, args...)})
+}
+
+// invalidVariable records a problem of the variable that the key refers to, whatever its value.
+func (r *cellReader) invalidVariable(key, format string, args ...any) {
+	message := key + ": " + fmt.Sprintf(format, args...)
+	r.err = errors.Join(r.err, &timeline.KeyError{Key: key, Unwanted: true, Message: message})
 }
 
 // text returns "" if the key is absent or invalid.
@@ -175,10 +183,14 @@ func (r *cellReader) text(key string) string {
 	case !isVariable:
 		return value
 	case name == "loss" || name == "fault":
-		r.invalid(key, "the dimension %s has an effect of its own: give the variable another name", name)
+		r.invalidVariable(key, "the dimension %s has an effect of its own: give the variable another name", name)
+		return ""
+	case !variableName.MatchString(name):
+		example := cmp.Or(wordInName.FindString(strings.ToLower(name)), "length")
+		r.invalidVariable(key, "%q is no variable: write $ and a name from the matrix, like $%s", value, example)
 		return ""
 	case r.cell.Value(name) == "":
-		r.invalid(key, "the variable %s has no values: list them in the matrix, like %s: [...]", value, name)
+		r.invalidVariable(key, "the variable %s has no values: list them in the matrix, like %s: [...]", value, name)
 	}
 	return r.cell.Value(name)
 }

@@ -28,7 +28,9 @@ type store struct {
 	shard   Shard
 	path    string
 	journal *journal.Journal
+	faults  *journal.Journal
 	lines   map[uint64]string // lines of the results file, by simulation number
+	failed  map[uint64]bool   // the simulations that had failed when the store was opened
 	added   bool
 }
 
@@ -42,22 +44,32 @@ func (h Shard) next(i uint64) uint64 {
 	return i + (n+first-i%n)%n
 }
 
-// openStore opens or creates a results file. A partial last line from a killed run is
+// openStore opens or creates the files of a side in dir. A partial last line from a killed run is
 // truncated.
-func openStore(s *Spec, h Shard, path string) (_ *store, err error) {
-	st := &store{spec: s, shard: h, path: path, lines: map[uint64]string{}}
+func openStore(s *Spec, h Shard, side Side, dir string) (_ *store, err error) {
+	st := &store{spec: s, shard: h, path: side.results(dir), lines: map[uint64]string{}, failed: map[uint64]bool{}}
 	header := []byte(line(s.header()))
 	st.journal, err = journal.OpenLines(st.path, header, s.checkHeader, s.visitor(func(r *Result) error {
 		if h.next(r.Trial) != r.Trial || st.done(r.Trial) {
 			return fmt.Errorf("%w: the result of simulation %d belongs to another shard or appears twice", errRow, r.Trial)
 		}
 		st.lines[r.Trial] = line(s.row(r))
+		if r.Failure != "" {
+			st.failed[r.Trial] = true
+		}
 		return nil
 	}))
 	if _, failedIO := errors.AsType[*os.PathError](err); err != nil && !failedIO {
 		err = fmt.Errorf("%w: the file is from another specification, shard or version: use a different directory", err)
 	}
-	return st, err
+	if err != nil {
+		return nil, err
+	}
+
+	if st.faults, err = s.openFaults(side.faults(dir)); err != nil {
+		return nil, errors.Join(err, st.journal.Close())
+	}
+	return st, nil
 }
 
 // done reports whether simulation i has a stored result.
@@ -68,6 +80,12 @@ func (st *store) add(r *Result) error {
 	if st.done(r.Trial) || st.shard.next(r.Trial) != r.Trial {
 		return fmt.Errorf("cannot store the result of simulation %d: it is a duplicate or belongs to another shard", r.Trial)
 	}
+	if c, _ := st.spec.trial(r.Trial); len(c.Timeline) > 0 {
+		if err := st.faults.Add(trialFaults{Trial: r.Trial, Faults: r.Faults}); err != nil {
+			return err
+		}
+	}
+
 	text := line(st.spec.row(r))
 	if err := st.journal.AddLine([]byte(text)); err != nil {
 		return err
@@ -78,7 +96,7 @@ func (st *store) add(r *Result) error {
 
 // close closes the results file and sorts its lines by simulation number.
 func (st *store) close() error {
-	err := st.journal.Close()
+	err := errors.Join(st.journal.Close(), st.faults.Close())
 	if err == nil && st.added {
 		err = st.spec.writeResults(st.path, st.lines)
 	}
@@ -180,6 +198,9 @@ func (s *Spec) Merge(dir string, shards []string) error {
 			return fmt.Errorf("cannot merge shards: the result of simulation %d is in none of %s: a shard is missing or incomplete",
 				i, strings.Join(shards, ", "))
 		}
+	}
+	if err := s.mergeFaults(dir, shards); err != nil {
+		return err
 	}
 	return s.writeResults(whole, lines)
 }

@@ -28,7 +28,7 @@ func TestRejectedResultsFileIsUnchanged(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := openStore(s, Shard{1, 1}, Simulated.results(dir)); err == nil {
+		if _, err := openStore(s, Shard{1, 1}, Simulated, dir); err == nil {
 			t.Errorf("%s: openStore() succeeded, want an error", name)
 		}
 		if b, err := os.ReadFile(file); err != nil || string(b) != text {
@@ -40,7 +40,7 @@ func TestRejectedResultsFileIsUnchanged(t *testing.T) {
 // A result whose write failed does not count as done, and is run again by the next run.
 func TestResultIsNotMarkedDoneIfWritingItFails(t *testing.T) {
 	s, dir := storeSpec(t), t.TempDir()
-	st, err := openStore(s, Shard{1, 1}, Simulated.results(dir))
+	st, err := openStore(s, Shard{1, 1}, Simulated, dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestResultIsNotMarkedDoneIfWritingItFails(t *testing.T) {
 	if err := add(1); err == nil || st.done(1) {
 		t.Errorf("add() after the journal was closed = %v, want an error and no recorded result", err)
 	}
-	again, err := openStore(s, Shard{1, 1}, Simulated.results(dir))
+	again, err := openStore(s, Shard{1, 1}, Simulated, dir)
 	if err != nil {
 		t.Fatal(err)
 	}

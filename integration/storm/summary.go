@@ -18,6 +18,7 @@ import (
 	"al.essio.dev/pkg/shellescape"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // maxPrintedRows bounds the table that Summary.Write prints. The report has all rows.
@@ -33,7 +34,8 @@ type Summary struct {
 
 	tool, dir string // absolute paths of this program and of the run
 	swept     []string
-	results   [sides][][]Result // by side and then by cell
+	results   [sides][][]Result                  // by side and then by cell
+	vain      [sides]map[uint64]*timeline.Record // by side and then by trial; see vainFault
 }
 
 // Totals counts the trials of one side.
@@ -43,7 +45,7 @@ type Totals struct {
 	Failed uint64 `json:"failed"`
 	// Planned is the number of trials that the scenario has on each side.
 	Planned uint64 `json:"planned"`
-	// Missed is the number of trials in which a fault found no target.
+	// Missed is the number of trials in which a fault found no target, or had no effect.
 	Missed uint64 `json:"missed"`
 	// Unrecovered is the number of trials that ended in an outage.
 	Unrecovered uint64 `json:"unrecovered"`
@@ -85,7 +87,7 @@ func (t Totals) String() string {
 		text += fmt.Sprintf("; %d ended in an outage", t.Unrecovered)
 	}
 	if t.Missed > 0 {
-		text += fmt.Sprintf("; in %d of them, a fault was not injected for lack of a target or of time", t.Missed)
+		text += fmt.Sprintf("; in %d of them, a fault found no target in time or had no effect", t.Missed)
 	}
 	return text
 }
@@ -130,6 +132,10 @@ func (s *Spec) Summarize(dir string) (sum *Summary, partial bool, err error) {
 			cells[cell] = append(cells[cell], *r)
 		})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, false, err
+		}
+
+		if sum.vain[side], err = readVain(side.faults(dir)); err != nil {
 			return nil, false, err
 		}
 
@@ -196,7 +202,7 @@ func (sum *Summary) table(columns []string) [][]string {
 	for cell, side := range sum.measured() {
 		var row []string
 		for _, name := range sum.swept {
-			row = append(row, sum.Spec.Cells[cell].Value(name))
+			row = append(row, sum.Spec.Cells[cell].label(name))
 		}
 		row = append(row, side.String())
 

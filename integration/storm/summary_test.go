@@ -150,3 +150,40 @@ func TestSeriesWithoutColorsOfTheirOwnAreRefused(t *testing.T) {
 		t.Errorf("validate() = %v, want advice to plot over the dimension", err)
 	}
 }
+
+func TestLabelKeepsItsSpacesExceptInResults(t *testing.T) {
+	s := mustParse(t, `
+name: x
+matrix: {kind: none, who: [a very long label, b]}
+timeline: [{fault: $kind, target: $who}]
+seeds: {count: 1}
+expect: [ops.min = 1 where who = a very long label, ops.min = 1 where who = averylonglabel]
+`)
+	sum := summarize(t, s, newRun(t, s), Selection{}, func(trial uint64) (Result, error) {
+		return newResult(trial, "", map[string]float64{"ops": 1}), nil
+	})
+
+	wantText(t, reportText(t, sum, "writes.svg"), "a very long label b")
+	wantText(t, reportText(t, sum, ReportFile), "The worst is who=a very long label,", "a very long label, simulated")
+	wantText(t, string(results(t, sum.dir)), ",averylonglabel,") // Earlier releases have stored it so.
+}
+
+func TestAxisWithoutFiniteValuesHasNoNumbers(t *testing.T) {
+	s := mustParse(t, "{name: x, seeds: {count: 2}}")
+	sum := summarize(t, s, t.TempDir(), Selection{}, func(trial uint64) (Result, error) { return failed(trial, noLeader), nil })
+
+	for _, f := range []Figure{
+		{Metrics: []string{"unavailable", "ops"}},
+		{Metrics: []string{"unavailable"}, Logarithmic: true},
+		{Metrics: []string{"unavailable"}, Distribution: true},
+	} {
+		svg, err := sum.Draw(f)
+		if err != nil {
+			t.Fatal(err)
+		}
+		// The vertical axis of a distribution has other ticks.
+		if tick := regexp.MustCompile(`>0\.[28]0*<|NaN`).Find(svg); tick != nil || !bytes.Contains(svg, []byte("∞<")) {
+			t.Errorf("%+v has the tick %q, or lacks ∞", f, tick)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/simulate"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
@@ -88,7 +89,10 @@ func (s *Spec) simulate(trial uint64, trace func(at time.Duration, what string))
 	if err != nil {
 		return Result{}, err
 	}
-	return s.result(trial, r), nil
+
+	result := s.result(trial, r)
+	result.Faults = r.Faults
+	return result, nil
 }
 
 func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
@@ -112,7 +116,7 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 		"ops":                 float64(r.Acked) / s.Duration.Seconds(),
 		"latency":             optionalMillis(r.Latencies.Median),
 		"tail_latency":        optionalMillis(r.Latencies.P99),
-		"missed":              float64(r.Missed),
+		"missed":              float64(timeline.Missed(r.Faults)),
 	}
 	if writes := float64(r.Acked + r.Probes); writes > 0 {
 		values["messages_per_op"] = float64(r.Messages) / writes

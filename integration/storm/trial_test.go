@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -71,6 +72,11 @@ func TestWorkersMatchInProcessResults(t *testing.T) {
 	}
 	if !bytes.Equal(results(t, here), results(t, there)) {
 		t.Errorf("%s\n%s", results(t, here), results(t, there))
+	}
+	last := s.Trials() - 1
+	want, _ := s.Simulate(last)
+	if got, err := readFaults(Simulated.faults(there), last); len(want.Faults) == 0 || !reflect.DeepEqual(got[last], want.Faults) {
+		t.Errorf("a worker has stored the faults %+v (error: %v), want %+v", got, err, want.Faults)
 	}
 	sum, _, err := s.Summarize(here)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // A Verdict is the result of checking one expectation against each cell of one side.
@@ -36,8 +37,12 @@ type Verdict struct {
 	// Aborted is set if a trial of the cell or of its baseline has failed without measurements, which is a violation.
 	Aborted bool
 
-	// Example is the number of the trial that contributes most to a violation, and Replay the command that repeats
-	// it. Replay is empty if there is no violation.
+	// Vain, unless it is nil, is a fault that had no effect in a trial, or was never injected there. The trial has
+	// then not tested the expectation. Vain is set only if there is no violation.
+	Vain *timeline.Record
+
+	// Example is the number of the trial that contributes most to a violation, or that has the fault Vain. Replay is
+	// the command that repeats it, and is empty if the expectation holds.
 	Example uint64
 	Replay  string
 }
@@ -48,7 +53,8 @@ func (sum *Summary) judge(side Side, e *Expectation) Verdict {
 		return v
 	}
 
-	least := 0.0 // the margin of the worst cell
+	least := 0.0   // the margin of the worst cell
+	var used []int // the cells on which the verdict rests
 	selected := sum.Spec.cellsOf(e)
 	for _, i := range selected {
 		c := &sum.Spec.Cells[i]
@@ -66,9 +72,10 @@ func (sum *Summary) judge(side Side, e *Expectation) Verdict {
 
 		values := sum.values(side, i, e.Metric)
 		got := values.Stat(e.Stat)
-		want := e.Value
+		want := sum.limit(side, c, e)
+		used = append(used, i)
 		if e.Factor != 0 {
-			want += e.Factor * sum.values(side, c.baseline, e.Metric).Stat(e.Stat)
+			used = append(used, c.baseline)
 		}
 
 		margin := e.margin(got, want)
@@ -101,10 +108,50 @@ func (sum *Summary) judge(side Side, e *Expectation) Verdict {
 	}
 
 	v.Unchecked = len(selected) - v.Cells
-	if v.Violated > 0 {
+	if trial, fault := sum.firstVain(side, used); fault != nil && v.Holds() {
+		v.Example = trial
+		v.Vain = fault
+	}
+	if v.Violated > 0 || v.Vain != nil {
 		v.Replay = sum.command(side, v.Example)
 	}
 	return v
+}
+
+// limit returns the value with which an expectation compares the statistic of a cell.
+func (sum *Summary) limit(side Side, c *Cell, e *Expectation) float64 {
+	if e.Factor == 0 {
+		return e.Value
+	}
+	return e.Value + e.Factor*sum.values(side, c.baseline, e.Metric).Stat(e.Stat)
+}
+
+// firstVain returns the first trial of the cells that has a vain fault, and that fault or nil.
+func (sum *Summary) firstVain(side Side, cells []int) (trial uint64, fault *timeline.Record) {
+	for _, cell := range cells {
+		results := sum.results[side][cell]
+		i := slices.IndexFunc(results, func(r Result) bool { return sum.vain[side][r.Trial] != nil })
+		if i >= 0 && !sum.toleratesMissed(side, cell) {
+			return results[i].Trial, sum.vain[side][results[i].Trial]
+		}
+	}
+	return 0, nil
+}
+
+// toleratesMissed reports whether the scenario limits the faults that a cell may miss, and the cell keeps all limits.
+func (sum *Summary) toleratesMissed(side Side, cell int) (limited bool) {
+	c := &sum.Spec.Cells[cell]
+	for i := range sum.Spec.Expect {
+		e := &sum.Spec.Expect[i]
+		if e.Metric != "missed" || !slices.Contains(sum.Spec.cellsOf(e), cell) {
+			continue
+		}
+		if !e.holds(sum.values(side, cell, e.Metric).Stat(e.Stat), sum.limit(side, c, e)) {
+			return false
+		}
+		limited = true
+	}
+	return limited
 }
 
 func firstAborted(results []Result) (trial uint64, found bool) {
@@ -129,14 +176,19 @@ func (e *Expectation) worstTrial(side Side, results []Result, want float64) uint
 	return worst
 }
 
-// Holds reports whether some cell was checked, and none violates the expectation.
-func (v *Verdict) Holds() bool { return v.Cells > 0 && v.Violated == 0 }
+// Holds reports whether some cell was checked, none violates the expectation, and the verdict is not inconclusive.
+func (v *Verdict) Holds() bool { return v.Cells > 0 && v.Violated == 0 && !v.Inconclusive() }
 
-// Word returns "holds", "VIOLATED" or "not measured".
+// Inconclusive reports whether the expectation would hold, but a fault was in vain.
+func (v *Verdict) Inconclusive() bool { return v.Vain != nil }
+
+// Word returns "holds", "VIOLATED", "inconclusive" or "not measured".
 func (v *Verdict) Word() string {
 	switch {
 	case v.Unmeasured:
 		return "not measured"
+	case v.Inconclusive():
+		return "inconclusive"
 	case v.Holds():
 		return "holds"
 	}
@@ -153,6 +205,10 @@ func (v *Verdict) Detail() string {
 		return "The cells that it needs have not run."
 	case v.Cells == 0:
 		return "No trial has a value of " + v.Metric + "."
+	case v.Inconclusive():
+		return fmt.Sprintf("No cell violates it, but %v trial %d has missed the fault %s (%s). "+
+			"Change the timeline, or allow that with an expectation like missed.max <= 1.",
+			v.Side, v.Example, v.Vain.Fault, v.Vain.Problem)
 	}
 
 	text := fmt.Sprintf("It holds in %d of %s", v.Cells-v.Violated, count(v.Cells, "cell"))
@@ -199,6 +255,13 @@ func (v *Verdict) String() string {
 // Holds reports whether all measured expectations hold.
 func (sum *Summary) Holds() bool {
 	return !slices.ContainsFunc(sum.Verdicts, func(v Verdict) bool { return !v.Holds() && !v.Unmeasured })
+}
+
+// Violated reports whether some measured expectation neither holds nor is inconclusive.
+func (sum *Summary) Violated() bool {
+	return slices.ContainsFunc(sum.Verdicts, func(v Verdict) bool {
+		return !v.Holds() && !v.Unmeasured && !v.Inconclusive()
+	})
 }
 
 // Measured reports whether at least one expectation was measured, or there are no expectations.

@@ -3,6 +3,7 @@ package storm
 import (
 	"bufio"
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os/exec"
@@ -14,8 +15,8 @@ import (
 )
 
 // Work is the main loop of a worker process. It reads a scenario from r, as a quoted string, and then the numbers of
-// the trials to simulate. It writes each result to w as a line of CSV. Workers read no file, so an edit during a run
-// cannot change their results.
+// the trials to simulate. It writes each result to w as a line of CSV, and its faults as a line of JSON. Workers read
+// no file, so an edit during a run cannot change their results.
 func Work(r io.Reader, w io.Writer) error {
 	debug.SetGCPercent(workerGC)
 	debug.SetMemoryLimit(min(workerMemory, debug.SetMemoryLimit(-1)))
@@ -40,6 +41,9 @@ func Work(r io.Reader, w io.Writer) error {
 			return err
 		}
 		if _, err := io.WriteString(w, line(s.row(&res))); err != nil {
+			return err
+		}
+		if err := json.NewEncoder(w).Encode(res.Faults); err != nil {
 			return err
 		}
 	}
@@ -102,7 +106,16 @@ func (w *worker) Try(trial uint64) (r Result, err error) {
 	if err != nil {
 		return r, w.broken(err)
 	}
-	return w.spec.parseLine(text)
+	faults, err := w.out.ReadBytes('\n')
+	if err != nil {
+		return r, w.broken(err)
+	}
+
+	if r, err = w.spec.parseLine(text); err != nil {
+		return r, err
+	}
+	err = json.Unmarshal(faults, &r.Faults)
+	return r, err
 }
 
 // broken waits for the process to exit and returns an error that includes its standard error.

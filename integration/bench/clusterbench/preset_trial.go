@@ -76,8 +76,8 @@ type TrialResult struct {
 	Latencies timeline.Latencies
 	// Acked is the number of acknowledged writes, without probes.
 	Acked uint64
-	// Missed is the number of injections that had no victim.
-	Missed int
+	// Faults holds the records of the injections. It is set even if the trial fails after its timeline has started.
+	Faults []timeline.Record
 	// Led reports whether the cluster had a leader at the end, before the faults were healed.
 	Led bool
 }

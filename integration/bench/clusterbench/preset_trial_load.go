@@ -205,7 +205,7 @@ func (l *trialLoad) result(o nemesis.Outcome) TrialResult {
 		Outages:      l.outages,
 		Latencies:    l.latencies,
 		Acked:        l.acked,
-		Missed:       o.Missed,
+		Faults:       o.Faults,
 		Led:          o.Led,
 	}
 }

@@ -39,7 +39,7 @@ func TestInjectedLeaderFaultIsFollowedByObservedElection(t *testing.T) {
 
 			elected := r.Elections >= 1 && r.Terms >= 1 && r.TimeToLeader > 0 && r.TimeToLeader <= cfg.Duration
 			recovered := r.Outages.Longest > 0 && r.Acked > 0 && r.Led
-			if !elected || !recovered || r.Missed != 0 {
+			if !elected || !recovered || timeline.Missed(r.Faults) != 0 {
 				t.Errorf("RunTrial() = %+v, want all injections, an outage, an election and a recovery", r)
 			}
 		})

@@ -2,11 +2,13 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"runtime"
 	"strconv"
@@ -18,6 +20,7 @@ import (
 	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/storm"
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
@@ -64,7 +67,7 @@ resumed after its scenario or its binaries have changed.
 Exit codes:
   0   all expectations hold
   1   an expectation is violated, or a trial has failed for more than the lack of a leader
-  3   the run is incomplete
+  3   the run is incomplete, or inconclusive because a fault had no effect
   64  the command line or the scenario is invalid, or the scenario cannot be run this way`,
 		Example: `  raftdv-lab storm crashing-leader
   raftdv-lab storm pausing-leader --real --where=transport=dv,suspect_after=400ms
@@ -133,7 +136,9 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	o.dir = cmp.Or(o.dir, filepath.Join("runs", s.Name))
-	workers, err := o.prepare(cmd, s, shard)
+	abandoned, stop := afterSecondInterrupt(cmd.ErrOrStderr())
+	defer stop()
+	workers, err := o.prepare(abandoned, cmd, s, shard)
 	if err != nil {
 		return cli.Exit(exitIncomplete, err)
 	}
@@ -151,9 +156,11 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 		Progress:  p.show,
 	})
 	p.end()
-	if errors.Is(err, storm.ErrInterrupted) {
-		// The page must not keep the results of an earlier invocation. The interruption determines the exit code.
+	if err != nil && !errors.Is(err, storm.ErrLocked) {
+		// The report shows the trials that are done. The first error determines the exit code.
 		_ = reportStorm(io.Discard, s, o.dir, false)
+	}
+	if errors.Is(err, storm.ErrInterrupted) {
 		err = fmt.Errorf("%w: run the same command to resume", err)
 	}
 	if err != nil {
@@ -164,6 +171,25 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	return reportStorm(out, s, o.dir, false)
+}
+
+// afterSecondInterrupt returns a context that is canceled by the second Ctrl-C, which would otherwise end the process
+// before it has written its report. The third one does.
+func afterSecondInterrupt(w io.Writer) (context.Context, context.CancelFunc) {
+	const wanted = 2
+	interrupts := make(chan os.Signal, wanted)
+	signal.Notify(interrupts, os.Interrupt)
+
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		defer cancel()
+		defer signal.Stop(interrupts)
+		if chans.Await(ctx, interrupts) {
+			fmt.Fprintln(w, "\nStopping. Press Ctrl-C again to abandon the trials in progress.")
+			chans.Await(ctx, interrupts)
+		}
+	}()
+	return ctx, cancel
 }
 
 // selection returns the trials that the flags select, or an error if they cannot be run.
@@ -197,10 +223,12 @@ func sideOf(isReal bool) storm.Side {
 }
 
 // prepare creates the directory of the run, or checks that the run in it can be resumed. It returns a
-// constructor for workers, which use the simulator or real processes.
-func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec, h storm.Shard) (func() (storm.Runner, error), error) {
+// constructor for workers, which use the simulator or real processes. The simulations end when ctx is done.
+func (o *stormOptions) prepare(
+	ctx context.Context, cmd *cobra.Command, s *storm.Spec, h storm.Shard,
+) (func() (storm.Runner, error), error) {
 	if !o.real {
-		return stormWorkers(s), s.Create(o.dir, h)
+		return stormWorkers(ctx, s), s.Create(o.dir, h)
 	}
 
 	p := clusterbench.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
@@ -308,14 +336,14 @@ func scheduledShard(env func(string) string) (int, error) {
 }
 
 // stormWorkers returns a constructor for workers that run the experiment's simulations in child
-// processes of this binary.
-func stormWorkers(s *storm.Spec) func() (storm.Runner, error) {
+// processes of this binary, which are killed when ctx is done.
+func stormWorkers(ctx context.Context, s *storm.Spec) func() (storm.Runner, error) {
 	return func() (storm.Runner, error) {
 		self, err := os.Executable()
 		if err != nil {
 			return nil, err
 		}
-		cmd := exec.Command(self, "storm", "worker")
+		cmd := exec.CommandContext(ctx, self, "storm", "worker")
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		return s.NewWorker(cmd)
 	}
@@ -340,7 +368,7 @@ func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, selection storm
 			cells, trials, each.Round(time.Second), (each * time.Duration(trials)).Round(time.Second))
 		return nil
 	}
-	t, err := stormWorkers(s)()
+	t, err := stormWorkers(cmd.Context(), s)()
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -76,6 +77,15 @@ func TestStormCommandExitCodeReflectsExperimentOutcome(t *testing.T) {
 			t.Errorf("%s: exit code %d, want %d and %q\n%s%s", c.name, e.Code, c.code, c.want, e.Stdout, e.Stderr)
 		}
 	}
+	// No election has a nominee.
+	vain := "{name: v, timeline: [{fault: kill, target: nominee}], seeds: {count: 1}, duration: 100ms, expect: [terms.max = 0]}"
+	if err := os.WriteFile(filepath.Join(dir, "v.yaml"), []byte(vain), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if e := clitest.RunMain(t, dir, "storm", "v.yaml"); e.Code != exitIncomplete || !strings.Contains(e.Stdout, "inconclusive") {
+		t.Errorf("run with a vain fault = %+v, want exit code 3", e)
+	}
+
 	// A run with partial results is incomplete.
 	whole := filepath.Join(dir, "holds")
 	text := stormResults(t, whole)
@@ -149,7 +159,7 @@ func TestRealTrialIsReplayedOnRealProcesses(t *testing.T) {
 
 	dir := t.TempDir()
 	spec := "{name: r, matrix: {transport: stock}, seeds: {count: 1}, warm_up: 100ms, duration: 300ms, " +
-		"expect: [ops.max < 0]}"
+		"timeline: [{fault: pause, target: m2, for: 50ms}], expect: [ops.max < 0]}"
 	if err := os.WriteFile(filepath.Join(dir, "r.yaml"), []byte(spec), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -161,6 +171,55 @@ func TestRealTrialIsReplayedOnRealProcesses(t *testing.T) {
 	e = clitest.RunMain(t, dir, "storm", "replay", "runs/r", "0", "--real")
 	if e.Code != 0 || !strings.HasPrefix(e.Stdout, "real trial") {
 		t.Errorf("got %+v, want a real replay with the servers of the run", e)
+	}
+
+	const evidence = "the kernel reports m2 as stopped"
+	page, err := os.ReadFile(filepath.Join(dir, "runs", "r", storm.ReportFile))
+	if err != nil || !strings.Contains(string(page), evidence) || strings.Count(e.Stdout, evidence) != 2 {
+		t.Errorf("the page (error: %v) or the replay lacks the fault:\n%s", err, e.Stdout)
+	}
+}
+
+func TestSecondInterruptAbandonsTrialsButWritesTheReport(t *testing.T) {
+	dir := t.TempDir()
+	spec, run := stormSpec(t, dir, 5000, satisfiedExpectation), filepath.Join(dir, "run")
+	clitest.RunMain(t, dir, "storm", spec, "--dir="+run, "--seeds=1")
+
+	stderr, err := os.Create(filepath.Join(dir, "stderr"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stderr.Close()
+	cmd := clitest.Command(t, dir, "storm", spec, "--dir="+run, "--jobs=1")
+	cmd.Stderr = stderr
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	awaitLines(t, run, 5)
+
+	// The trial of a stopped worker never ends.
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", cmd.Process.Pid))
+	for _, list := range lists {
+		children, _ := os.ReadFile(list)
+		if pid, err := strconv.Atoi(strings.TrimSpace(string(children))); err == nil {
+			worker, _ := os.FindProcess(pid)
+			defer worker.Kill()
+			_ = worker.Signal(syscall.SIGSTOP)
+		}
+	}
+
+	_ = cmd.Process.Signal(os.Interrupt)
+	poll.Until(t, "the command has noticed the interrupt", func() bool {
+		said, _ := os.ReadFile(stderr.Name())
+		return strings.Contains(string(said), "Press Ctrl-C again")
+	})
+	_ = cmd.Process.Signal(os.Interrupt)
+	_ = cmd.Wait()
+
+	want := fmt.Sprintf(" %d of 20000 simulated trials", strings.Count(stormResults(t, run), "\n")-1)
+	page, err := os.ReadFile(filepath.Join(run, storm.ReportFile))
+	if code := cmd.ProcessState.ExitCode(); code != exitIncomplete || !strings.Contains(string(page), want) {
+		t.Errorf("the exit code is %d, and the page (error: %v) must say %q", code, err, want)
 	}
 }
 

@@ -123,8 +123,10 @@ func reportStorm(out io.Writer, s *storm.Spec, dir string, wantAll bool) error {
 		return cli.Exit(exitViolated, errors.New("some trials have failed: see the column failure of the results"))
 	case !sum.Measured():
 		return cli.Exit(exitIncomplete, errors.New("the trials that have run measure none of the expectations"))
-	case !sum.Holds():
+	case sum.Violated():
 		return cli.Exit(exitViolated, errors.New("the measurements violate some of the experiment's expected results"))
+	case !sum.Holds():
+		return cli.Exit(exitIncomplete, errors.New("some expectations are inconclusive, because a fault had no effect"))
 	}
 	return nil
 }

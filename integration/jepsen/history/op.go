@@ -116,6 +116,9 @@ type Value struct {
 	// effect.
 	Fault    string `json:"fault,omitempty"`
 	Observed string `json:"observed,omitempty"`
+	// Parameters and Victims are as in timeline.Record. They are known even if the injection has failed.
+	Parameters string   `json:"parameters,omitempty"`
+	Victims    []string `json:"victims,omitempty"`
 }
 
 // A Step is a read or a write within a transaction. If Put is not zero, the step writes Put to the
@@ -191,6 +194,8 @@ func (o *Op) String() string {
 	add(v.Revision != 0, "@%d", v.Revision)
 	add(v.Digests != nil, "%v", v.Digests)
 	add(v.Fault != "", "%s", v.Fault)
+	add(v.Parameters != "", "%s", v.Parameters)
+	add(v.Victims != nil, "at %s", strings.Join(v.Victims, ", "))
 	add(v.Observed != "", "(%s)", v.Observed)
 	add(o.Error != "", "(%s)", o.Error)
 	return strings.TrimSpace(strings.Join(words, " "))

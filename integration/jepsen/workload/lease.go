@@ -222,27 +222,18 @@ func checkEnd(ops []*history.Op, r *Result) {
 // checkLease checks the operations on one lease. It returns whether the key was observed to expire,
 // and for how long the key outlived its TTL.
 func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, overdue time.Duration) {
-	promised := func(op *history.Op) time.Duration {
-		ttl := op.Value.TTL
-		if op.F == "time-to-live" {
-			// A new leader can report more than the granted TTL, but the next renewal removes the excess.
-			ttl = min(ttl, grant.Value.TTL)
-		}
-		return op.Begin + time.Duration(ttl)*time.Second
-	}
-
 	// Of the reads that did not find the key, gone is the one that completed first. Of the reads
 	// that found it, "there" is the one that started last.
 	var gone, there *history.Op
 	var revoke *history.Op // the first revocation that may have taken effect
-	longest := grant       // the operation whose promise ends last
+	promises := []*history.Op{grant}
 	tried := grant.End
 	for _, op := range ops {
 		switch ok := op.Type == history.OK; {
 		case op.F == "renew" && op.Type != history.Fail:
 			tried = max(tried, op.End)
-			if ok && promised(op) > promised(longest) {
-				longest = op
+			if ok {
+				promises = append(promises, op)
 			}
 		case op.F == "revoke":
 			if op.Type != history.Fail {
@@ -250,8 +241,8 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 			}
 		case op.F == "time-to-live":
 			// etcd also reports 0 or less for a lease that has expired, which promises nothing.
-			if ok && op.Value.TTL > 0 && promised(op) > promised(longest) {
-				longest = op
+			if ok && op.Value.TTL > 0 {
+				promises = append(promises, op)
 			}
 		case !ok || op.Begin <= grant.End:
 		case op.Value.Value != 0:
@@ -260,12 +251,10 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 			gone = op
 		}
 	}
+
 	revoked := gone != nil && revoke != nil && revoke.Begin < gone.End
-	if gone != nil && !revoked && gone.End < promised(longest) {
-		r.AddAnomaly("early", of(longest, gone),
-			"operation %d found the key of lease #%d gone %v before the end of the %v that operation %d had promised (invariant L2)",
-			gone.Index, grant.Value.Key, (promised(longest) - gone.End).Round(time.Microsecond),
-			promised(longest)-longest.Begin, longest.Index)
+	if gone != nil && !revoked {
+		checkPromises(promises, gone, r)
 	}
 	if gone != nil && there != nil && there.Begin > gone.End {
 		r.AddAnomaly("revived", of(gone, there),
@@ -276,4 +265,40 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 		overdue = there.Begin - tried - time.Duration(grant.Value.TTL)*time.Second
 	}
 	return gone != nil, overdue
+}
+
+// checkPromises verifies that the key of a lease was not gone before the end of a promise. The promises begin with the
+// grant, and are in the order in which they were sent.
+func checkPromises(promises []*history.Op, gone *history.Op, r *Result) {
+	grant := promises[0]
+	end := func(op *history.Op) time.Duration {
+		ttl := op.Value.TTL
+		if op.F == "time-to-live" {
+			// A new leader can report more than the granted TTL, but the next renewal removes the excess.
+			ttl = min(ttl, grant.Value.TTL)
+		}
+		return op.Begin + time.Duration(ttl)*time.Second
+	}
+
+	// The anomaly names the longest promise from before the read, or else the first one that came later.
+	broken := grant
+	for _, op := range promises {
+		if (op.Begin <= gone.Begin || end(broken) <= gone.End) && end(op) > end(broken) {
+			broken = op
+		}
+	}
+
+	switch {
+	case end(broken) <= gone.End:
+	case broken.Begin <= gone.End:
+		r.AddAnomaly("early", of(broken, gone),
+			"operation %d found the key of lease #%d gone %v before the end of the %v that operation %d had promised (invariant L2)",
+			gone.Index, grant.Value.Key, (end(broken) - gone.End).Round(time.Microsecond),
+			end(broken)-broken.Begin, broken.Index)
+	case broken.F != "renew": // checkEnd reports a renewal.
+		r.AddAnomaly("early", of(gone, broken),
+			"operation %d promised that lease #%d would last %v, although it began %v after operation %d had found its key gone (invariant L2)",
+			broken.Index, grant.Value.Key, end(broken)-broken.Begin,
+			(broken.Begin - gone.End).Round(time.Microsecond), gone.Index)
+	}
 }

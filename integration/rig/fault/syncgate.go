@@ -71,7 +71,7 @@ func (g *SyncGate) Delayed() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.held)+g.delayed == 0 {
-		return errors.New("no fsync call of the member has been delayed yet: check that clients are writing")
+		return errors.New("no fsync call of the member has been delayed: check that writes reach it")
 	}
 	return nil
 }

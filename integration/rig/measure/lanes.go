@@ -11,6 +11,7 @@ const (
 	lanesWidth  = panelColumns * panelWidth // the least width
 	lanesLeft   = 84                        // margin for the times
 	laneWidth   = 140                       // the least width
+	narrowLane  = 96                        // the least width on a small screen
 	laneSpace   = 4
 	lanePad     = 5 // around the text of a cell
 	lanesMargin = 8
@@ -49,8 +50,13 @@ type LaneCell struct {
 }
 
 // SVG renders the diagram, which must have a lane.
-func (l *Lanes) SVG() []byte {
-	d := lanesDrawing{Lanes: l, width: max(lanesWidth, lanesLeft+len(l.Names)*laneWidth+lanesMargin)}
+func (l *Lanes) SVG() []byte { return l.draw(max(lanesWidth, l.width(laneWidth))) }
+
+// width returns the width of the diagram, given that of a lane.
+func (l *Lanes) width(lane int) int { return lanesLeft + len(l.Names)*lane + lanesMargin }
+
+func (l *Lanes) draw(width int) []byte {
+	d := lanesDrawing{Lanes: l, width: width}
 	d.drawLegend()
 	for _, chart := range l.Charts {
 		d.drawChart(chart)
@@ -101,6 +107,10 @@ func (d *lanesDrawing) drawLegend() {
 	x := lanesMargin
 	d.y = plotTop + lanePad
 	for i, state := range d.States {
+		if x+swatch+lanePad+textWidth(state.Name) > d.width {
+			x = lanesMargin
+			d.y += lineHeight
+		}
 		d.shade(i, x, d.y-swatch+2, swatch, swatch)
 		d.print("", x+swatch+lanePad, d.y, state.Name)
 		x += textWidth(state.Name) + 3*swatch

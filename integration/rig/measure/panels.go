@@ -57,20 +57,14 @@ type Panel struct {
 
 // SVG renders the grid, which must have a panel and a tick.
 func (g *Grid) SVG() []byte {
-	columns := min(cmp.Or(g.Columns, panelColumns), len(g.Panels))
+	columns := g.columns()
 	rows := (len(g.Panels) + columns - 1) / columns
 	width := max(columns, 2) * panelWidth
 
 	var b strings.Builder
 	top := g.drawLegend(&b, width)
 
-	titleLines := 0
-	for _, p := range g.Panels {
-		titleLines = max(titleLines, len(wrap(p.Title, panelTitleWidth)))
-	}
-	above := (titleLines + 1) * lineHeight
-	rowHeight := above + panelHeight + g.tickHeight() + 2*lineHeight
-
+	above, rowHeight := g.rowHeight()
 	for i := range g.Panels {
 		fmt.Fprintf(&b, `<g transform="translate(%d %d)">`, i%columns*panelWidth, top+i/columns*rowHeight+above)
 		g.drawPanel(&b, &g.Panels[i])
@@ -86,6 +80,18 @@ func (g *Grid) SVG() []byte {
 	var head strings.Builder
 	open(&head, g.Title, "", width, height+lineHeight/2)
 	return []byte(head.String() + b.String() + "</svg>\n")
+}
+
+func (g *Grid) columns() int { return min(cmp.Or(g.Columns, panelColumns), len(g.Panels)) }
+
+// rowHeight returns the height of the panels' titles, and that of whole panels.
+func (g *Grid) rowHeight() (titles, whole int) {
+	lines := 0
+	for _, p := range g.Panels {
+		lines = max(lines, len(wrap(p.Title, panelTitleWidth)))
+	}
+	titles = (lines + 1) * lineHeight
+	return titles, titles + panelHeight + g.tickHeight() + 2*lineHeight
 }
 
 // drawLegend returns the lower edge of the legend.
@@ -118,6 +124,10 @@ func (g *Grid) drawPanel(b *strings.Builder, p *Panel) {
 	}
 
 	y := g.scale(p.Y)
+	if len(y.ticks) == 0 {
+		fmt.Fprintf(b, `<text class="faint" x="%d" y="%d" text-anchor="middle">no values</text>`,
+			(panelLeft+right)/2, panelHeight/2)
+	}
 	for _, t := range y.ticks {
 		fmt.Fprintf(b, `<path class="grid" d="M%d %.1fH%d"/>`, panelLeft, y.at(t), right)
 		fmt.Fprintf(b, `<text class="faint" x="%d" y="%.1f" text-anchor="end">%s</text>`,
@@ -170,29 +180,53 @@ func (g *Grid) tickSpacing() float64 {
 
 func (g *Grid) tickAt(i int) float64 { return panelLeft + (float64(i)+0.5)*g.tickSpacing() }
 
-// tickHeight returns the height of the ticks' labels. It exceeds one line if they must be slanted to fit.
+// tickLines breaks the label of a tick into lines that fit between its neighbors, unless a word is too wide.
+func (g *Grid) tickLines(tick string) (lines []string, fits bool) {
+	room := int(0.7 * g.tickSpacing())
+	lines = wrap(tick, room)
+	return lines, !slices.ContainsFunc(lines, func(line string) bool { return textWidth(line) > room })
+}
+
+// slantsTicks reports whether the ticks' labels must be slanted to fit.
+func (g *Grid) slantsTicks() bool {
+	return slices.ContainsFunc(g.Ticks, func(tick string) bool {
+		_, fits := g.tickLines(tick)
+		return !fits
+	})
+}
+
+// tickHeight returns the height of the ticks' labels.
 func (g *Grid) tickHeight() int {
 	widest := 0
+	mostLines := 1
 	for _, t := range g.Ticks {
+		lines, _ := g.tickLines(t)
+		mostLines = max(mostLines, len(lines))
 		widest = max(widest, textWidth(t))
 	}
 
-	if float64(widest) < 0.7*g.tickSpacing() {
-		return lineHeight
+	if g.slantsTicks() {
+		return lineHeight + widest*4/5
 	}
-	return lineHeight + widest*4/5
+	return mostLines * lineHeight
 }
 
 func (g *Grid) drawTicks(b *strings.Builder) {
-	format := `<text class="faint" transform="translate(%.1f %d)" text-anchor="middle">%s</text>`
-	if g.tickHeight() > lineHeight {
-		format = `<text class="faint" transform="translate(%.1f %d) rotate(-55)" text-anchor="end">%s</text>`
-	}
+	const upright = `<text class="faint" transform="translate(%.1f %d)" text-anchor="middle">%s</text>`
+	const slanted = `<text class="faint" transform="translate(%.1f %d) rotate(-55)" text-anchor="end">%s</text>`
+	slants := g.slantsTicks()
 
 	// Even slanted labels need a line's height, so a crowded axis omits some.
 	stride := int(math.Ceil(lineHeight / g.tickSpacing()))
 	for i := 0; i < len(g.Ticks); i += stride {
-		fmt.Fprintf(b, format, g.tickAt(i), panelHeight+lineHeight, html.EscapeString(g.Ticks[i]))
+		if slants {
+			fmt.Fprintf(b, slanted, g.tickAt(i), panelHeight+lineHeight, html.EscapeString(g.Ticks[i]))
+			continue
+		}
+		lines, _ := g.tickLines(g.Ticks[i])
+		for k, line := range lines {
+			fmt.Fprintf(b, upright, g.tickAt(i), panelHeight+(k+1)*lineHeight, html.EscapeString(line))
+		}
 	}
 
 	fmt.Fprintf(b, `<text x="%d" y="%d" text-anchor="middle">%s</text>`,

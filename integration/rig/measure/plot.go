@@ -211,7 +211,12 @@ func newAxis(low, high float64, x Axis, from, to int) *axis {
 		low, high = min(low, x.Mark), max(high, x.Mark+least)
 	}
 	a := &axis{Axis: x, from: float64(from), to: float64(to), infinity: float64(to)}
-	if math.IsInf(low, 0) || math.IsInf(high, 0) { // there are no values
+	if low > high { // There are no values, so any ticks would be made up.
+		a.Logarithmic = false
+		a.high = 1
+		return a
+	}
+	if math.IsInf(low, 0) || math.IsInf(high, 0) {
 		low, high = 0, 1
 	}
 	a.Logarithmic = x.Logarithmic && low > 0

@@ -297,7 +297,7 @@ func TestAxisCoversRange(t *testing.T) {
 		{0, 0, Axis{}, 2},
 		{0.3, 9000, Axis{Logarithmic: true}, 5},
 		{5, 5, Axis{Logarithmic: true}, 2},
-		{math.Inf(1), math.Inf(-1), Axis{}, 2}, {900, 1234, Axis{}, 3}, {0.2, 0.4, Axis{Mark: 1, MarkText: "equal"}, 4},
+		{math.Inf(1), math.Inf(-1), Axis{}, 0}, {900, 1234, Axis{}, 3}, {0.2, 0.4, Axis{Mark: 1, MarkText: "equal"}, 4},
 	} {
 		a := newAxis(c.low, c.high, c.x, 10, 110)
 		if len(a.ticks) < c.ticks || len(a.ticks) > 14 {

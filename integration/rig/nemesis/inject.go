@@ -31,6 +31,8 @@ type Results struct {
 type Injection struct {
 	// Observed describes the evidence that the faults have taken effect.
 	Observed string
+	// Victims names the members and links that have been struck until then.
+	Victims []string
 	*Results
 
 	stop context.CancelFunc
@@ -59,12 +61,16 @@ func (s *Scene) Inject(ctx context.Context, steps timeline.Timeline, order []int
 		lastDue = max(lastDue, step.At+time.Duration(step.Count)*step.Every)
 	}
 
-	var observed []string
+	var observed, victims []string
 	struck := make(chan error, 1)
 	d.Report = func(e Event) {
 		switch {
 		case e.Stage == Ended:
 			in.healed = addNew(in.healed, e.Observed)
+		case len(pending) > 0 && e.Stage == Beginning:
+			for _, name := range e.Victims {
+				victims = addNew(victims, name)
+			}
 		case len(pending) == 0 && e.Stage == Started:
 			struck <- nil
 		case len(pending) > 0 && e.Stage == TookEffect:
@@ -95,6 +101,7 @@ func (s *Scene) Inject(ctx context.Context, steps timeline.Timeline, order []int
 	select {
 	case err := <-struck:
 		in.Observed = strings.Join(observed, "; ")
+		in.Victims = victims
 		return in, err
 	case <-in.done:
 		_, err := in.Heal()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/timeline"
@@ -47,6 +46,8 @@ type Event struct {
 	Stage Stage
 	// Injection is nil for Started and Finished. All events of an injection have the same pointer.
 	Injection *timeline.Injection
+	// Victims is set for Beginning, to the result of [timeline.Injection.Targets].
+	Victims []string
 	// At is the time since the start of the timeline, and Term the highest term reported so far.
 	At   time.Duration
 	Term uint64
@@ -61,10 +62,22 @@ type Event struct {
 	Err error
 }
 
+// record adds the event to the records of its timeline.
+func (e Event) record(r *timeline.Recorder) {
+	switch e.Stage {
+	case Beginning:
+		r.Begin(e.Injection, e.At, e.Victims)
+	case TookEffect:
+		r.Effect(e.Injection, e.Observed, e.Err)
+	case Ended:
+		r.End(e.Injection, e.At, e.Observed, e.Err)
+	}
+}
+
 // An Outcome describes a timeline up to its end, before the remaining faults are healed.
 type Outcome struct {
-	// Missed is the number of injections that have not begun, because they had no victim in time.
-	Missed int
+	// Faults holds the records of all injections. It is set even if the timeline has stopped early.
+	Faults []timeline.Record
 	// Elections holds the times at which a member first reported a leader in a new term, to within 5 ms.
 	Elections []time.Duration
 	// Terms is the increase of the term.
@@ -98,6 +111,7 @@ func (p Play) run(ctx context.Context, w *watcher) (Outcome, error) {
 		return Outcome{}, err
 	}
 
+	var recorder timeline.Recorder
 	last := first
 	d := newDriver(p)
 	d.leader = func() int { return w.leadership().leader }
@@ -107,14 +121,17 @@ func (p Play) run(ctx context.Context, w *watcher) (Outcome, error) {
 			last = now
 		}
 		e.Term = now.term
+		e.record(&recorder)
 		p.Report(e)
 	}
-	if err := errors.Join(d.play(ctx, ctx, nil), context.Cause(ctx)); err != nil {
-		return Outcome{}, err
+	err = errors.Join(d.play(ctx, ctx, nil), context.Cause(ctx))
+	faults := recorder.Records(p.Timeline, p.Duration)
+	if err != nil {
+		return Outcome{Faults: faults}, err
 	}
 
 	outcome := Outcome{
-		Missed: d.player.Missed() + int(d.skipped.Load()),
+		Faults: faults,
 		Terms:  last.term - first.term,
 		Led:    last.responds,
 	}
@@ -139,8 +156,7 @@ type driver struct {
 	linksChanged chan struct{} // closed when the latest change of the links is complete
 
 	running sync.WaitGroup
-	lagged  sync.Once    // reports that the commands of an existing cluster are too slow
-	skipped atomic.Int64 // strikes that were over before their victims were free
+	lagged  sync.Once // reports that the commands of an existing cluster are too slow
 
 	mu   sync.Mutex // guards errs, and serializes the calls of Report
 	errs []error
@@ -237,6 +253,9 @@ func (d *driver) report(e Event) {
 	defer d.mu.Unlock()
 
 	e.At = d.now()
+	if e.Stage == Beginning {
+		e.Victims = e.Injection.Targets(d.Scene.name)
+	}
 	d.Report(e)
 }
 

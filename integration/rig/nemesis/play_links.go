@@ -169,12 +169,8 @@ func (s *Scene) describeLinks(in *timeline.Injection) string {
 		links = append(links, netns.Link(l))
 	}
 
-	names := in.Victims(s.name)
-	switch {
-	case !in.Fault.Cuts():
-		return fmt.Sprintf("the emulated links %s have the fault %s", names, in.Fault)
-	case s.control != nil && !s.control.ChecksCut(links):
-		return "the command for cut succeeded on " + names + ", but " + Unchecked
+	if in.Fault.Cuts() && s.control != nil && !s.control.ChecksCut(links) {
+		return "the command for cut succeeded on " + in.Victims(s.name) + ", but " + Unchecked
 	}
-	return "packets are lost on " + names
+	return in.LinkEffect(s.name)
 }

@@ -56,8 +56,7 @@ func (d *driver) beginStrike(ctx context.Context, in *timeline.Injection) {
 		defer close(s.healed)
 		for _, other := range earlier {
 			if other.excludes(in) && !chans.Await(lasting, other.healed) {
-				d.skipped.Add(1)
-				return
+				return // The fault is over before its victims are free.
 			}
 		}
 
@@ -108,28 +107,48 @@ func (d *driver) inject(ctx, lasting context.Context, s *strike) {
 	var observed string
 	err := d.findVictims(s)
 	if err == nil {
-		observed, err = s.each(func(v *victim) (string, error) {
-			err := s.inject(ctx, v)
-			return v.observed, err
-		})
+		err = task.Each(s.victims, func(v *victim) error { return s.inject(ctx, v) })
 	}
 	d.report(Event{Stage: Applied, Injection: s.Injection, Err: err})
 
 	if err != nil {
 		d.fail(fmt.Errorf("inject %v: %w", s.Injection, err))
 	} else {
-		_, err = s.each(func(v *victim) (string, error) {
-			if v.tookEffect == nil {
-				return "", nil
-			}
-			return "", observe(lasting, v.tookEffect)
-		})
+		observed, err = d.awaitEffect(lasting, s)
 	}
 
 	if s.restarts {
 		d.Scene.countDown(s.Members, -1)
 	}
 	d.report(Event{Stage: TookEffect, Injection: s.Injection, Observed: observed, Err: err})
+}
+
+// awaitEffect waits until all victims show the effect of a fault, or the fault is over.
+func (d *driver) awaitEffect(lasting context.Context, s *strike) (observed string, err error) {
+	// The caller of Inject heals the fault only after this wait.
+	injected := d.Duration == untilHealed
+	if injected {
+		var cancel context.CancelFunc
+		lasting, cancel = context.WithTimeout(lasting, observeTimeout)
+		defer cancel()
+	}
+
+	observed, err = s.each(func(v *victim) (string, error) {
+		if v.tookEffect == nil || task.Retry(lasting, observeInterval, v.tookEffect) == nil {
+			return v.observed, nil
+		}
+		// The effect may have come since the last check.
+		if err := v.tookEffect(); err != nil {
+			return "", fmt.Errorf("%s: %w", v.name, err)
+		}
+		return v.observed, nil
+	})
+
+	// Another fault of a timeline may stop or isolate some victims, so the effect on one suffices.
+	if observed != "" && !injected {
+		return observed, nil
+	}
+	return observed, err
 }
 
 func (d *driver) heal(ctx context.Context, s *strike) {

@@ -81,6 +81,50 @@ func TestFaultThatAwaitsItsEffectDelaysNothing(t *testing.T) {
 	})
 }
 
+// The members sync only if a case says so.
+func TestRecordSaysWhetherAFaultTookEffectAtAnyTime(t *testing.T) {
+	const lasts = 2*observeTimeout + 5*ms // It ends between two checks.
+	const stall = timeline.StallDisk
+
+	for _, tt := range []struct {
+		target timeline.Target
+		syncAt time.Duration // of m2
+		want   string
+	}{
+		{target: "m2", syncAt: timeline.Never, want: "[m2] no effect []"},
+		{target: "m2", syncAt: ms, want: "[m2]  [m2 stalls]"},
+		{target: "m2", syncAt: lasts - ms, want: "[m2]  [m2 stalls]"},
+		{target: "m2+m3", syncAt: ms, want: "[m2 m3]  [m2 stalls]"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			defer func(m method) { methods[stall] = m }(methods[stall])
+			methods[stall] = method{inject: func(_ context.Context, v *victim) error {
+				v.observed = v.name + " stalls"
+				v.tookEffect = func() error {
+					if v.name != "m2" || time.Since(start) < tt.syncAt {
+						return errors.New("no sync")
+					}
+					return nil
+				}
+				return nil
+			}}
+
+			p := newIdlePlay(timeline.Step{Fault: stall, Target: tt.target, For: lasts})
+			p.Duration = time.Minute
+			outcome, err := p.run(t.Context(), p.watcher)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			r := outcome.Faults[0]
+			if got := fmt.Sprintf("%v %s %v", r.Victims, r.Failure(), r.Observed); got != tt.want || r.Healed != lasts {
+				t.Errorf("%s with a sync at %v: the record is %+v, want %q", tt.target, tt.syncAt, r, tt.want)
+			}
+		})
+	}
+}
+
 func TestPlayHealsAllFaultsIfItIsInterrupted(t *testing.T) {
 	for want, pauseAt := range map[error]time.Duration{
 		cluster.ErrNotRunning:    10 * ms,
@@ -122,7 +166,7 @@ func TestNomineeIsStruckWhenItLogsThePhase(t *testing.T) {
 		time.AfterFunc(30*ms, func() { log(p.members[2], "c became candidate at term 3\n") })
 
 		outcome, err := p.run(t.Context(), p.watcher)
-		if err != nil || outcome.Missed != 1 {
+		if err != nil || outcome.Faults[1].Failure() != timeline.NotInjected {
 			t.Fatalf("run() = %+v, %v, want one missed injection", outcome, err)
 		}
 		if got := p.events[1].Injection; !slices.Equal(got.Members, []int{2}) {

@@ -28,26 +28,36 @@ func Elected(ctx context.Context, hosts []*Host) (leader *Host, term uint64, err
 		asking.Go(func() { h.pollStatus(ctx, statuses) })
 	}
 
-	leaders := map[uint64]uint64{} // by the ID of the reporting member
+	latest := reports{}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil, 0, fmt.Errorf("no majority has reported a leader: %w", ctx.Err())
 		case status := <-statuses:
-			leaders[status.Header.MemberId] = status.Leader
-			agreeing := 0
-			for _, id := range leaders {
-				if id == status.Leader {
-					agreeing++
-				}
-			}
-
+			agreeing, term := latest.add(status)
 			i := slices.IndexFunc(hosts, func(h *Host) bool { return h.ID() == status.Leader })
 			if i >= 0 && agreeing > len(hosts)/2 {
-				return hosts[i], status.RaftTerm, nil
+				return hosts[i], term, nil
 			}
 		}
 	}
+}
+
+// reports holds the latest status of each member, by its ID.
+type reports map[uint64]*etcdserverpb.StatusResponse
+
+// add records a status, and returns the number of members that report the same leader and their highest term. etcd
+// reports the term of the last entry that it has applied, so a member that is catching up has the new leader and an
+// old term.
+func (r reports) add(status *etcdserverpb.StatusResponse) (agreeing int, term uint64) {
+	r[status.Header.MemberId] = status
+	for _, other := range r {
+		if other.Leader == status.Leader {
+			agreeing++
+			term = max(term, other.RaftTerm)
+		}
+	}
+	return agreeing, term
 }
 
 func (h *Host) pollStatus(ctx context.Context, statuses chan<- *etcdserverpb.StatusResponse) {

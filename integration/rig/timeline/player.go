@@ -2,6 +2,7 @@ package timeline
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -20,6 +21,8 @@ const (
 	// maxNomineeDelay bounds the random time between a phase and the fault that it triggers. The
 	// messages of that phase may thus have been sent or not.
 	maxNomineeDelay = time.Millisecond
+	// maxNamedLinks bounds the links that a description lists. Nine members have this many.
+	maxNamedLinks = 36
 )
 
 // An Injection is one occurrence of a step's fault.
@@ -33,26 +36,59 @@ type Injection struct {
 	Members []int
 	Links   []Link
 
+	group []int // the members that the target has selected, unless it selects links
 	until time.Duration
 }
 
-// String names the fault and its victims, such as "pause leader (m2)".
-func (in *Injection) String() string { return in.Name() + " (" + in.Victims(MemberName) + ")" }
+// String names the fault, its parameters and its victims, such as "slow-disk leader by 200ms (m2)".
+func (in *Injection) String() string {
+	return strings.TrimSpace(in.Name()+" "+in.Parameters()) + " (" + in.Victims(MemberName) + ")"
+}
 
 // Victims lists the injection's members or links, given the names of the members.
 func (in *Injection) Victims(name func(member int) string) string {
-	var victims []string
-	for _, m := range in.Members {
-		victims = append(victims, name(m))
+	return strings.Join(slices.Concat(names(in.Members, name), in.linkNames(name)), ", ")
+}
+
+// Targets is like Victims, but names the members around which a fault of the network is arranged, if there are any.
+func (in *Injection) Targets(name func(member int) string) []string {
+	if !in.Fault.OnNetwork() {
+		return names(in.Members, name)
 	}
+	if in.group != nil {
+		return names(in.group, name)
+	}
+	return in.linkNames(name)
+}
+
+func names(members []int, name func(member int) string) (all []string) {
+	for _, m := range members {
+		all = append(all, name(m))
+	}
+	return all
+}
+
+func (in *Injection) linkNames(name func(member int) string) (all []string) {
 	for _, l := range in.Links {
 		if !in.HasLink(Link{From: l.To, To: l.From}) {
-			victims = append(victims, name(l.From)+"->"+name(l.To))
+			all = append(all, name(l.From)+"->"+name(l.To))
 		} else if l.From < l.To {
-			victims = append(victims, name(l.From)+"<->"+name(l.To))
+			all = append(all, name(l.From)+"<->"+name(l.To))
 		}
 	}
-	return strings.Join(victims, ", ")
+
+	if len(all) > maxNamedLinks {
+		return append(all[:maxNamedLinks], fmt.Sprintf("and %d more", len(all)-maxNamedLinks))
+	}
+	return all
+}
+
+// LinkEffect describes a fault of the network that is in force, given the names of the members.
+func (in *Injection) LinkEffect(name func(member int) string) string {
+	if in.Fault.Cuts() {
+		return "packets are lost on " + in.Victims(name)
+	}
+	return fmt.Sprintf("the emulated links %s have the fault %s", in.Victims(name), in.Fault)
 }
 
 // HasLink reports whether the fault acts on a link.
@@ -111,8 +147,6 @@ type Player struct {
 	cursors []*cursor
 	active  []*Injection
 	strikes []strike
-
-	missed int // injections that have not begun
 }
 
 // A cursor is the progress of one step.
@@ -167,7 +201,6 @@ func NewPlayer(cfg Config) *Player {
 		}
 
 		p.cursors = append(p.cursors, c)
-		p.missed += max(c.total, s.Count) // The timeline may be too short for the count.
 	}
 	return p
 }
@@ -268,6 +301,9 @@ func (p *Player) begin(now time.Duration, c *cursor, r *roster) *Injection {
 	target := s.Target.parse()
 	if s.Fault.OnNetwork() {
 		in.Links = r.links(s.Fault, target)
+		if target.to == nil {
+			in.group = r.group(target.from)
+		}
 	} else {
 		in.Members = slices.DeleteFunc(r.group(target.from), func(m int) bool {
 			return p.hasFault(m, process) || p.hasFault(m, s.Fault.resource())
@@ -278,7 +314,6 @@ func (p *Player) begin(now time.Duration, c *cursor, r *roster) *Injection {
 	}
 
 	p.active = append(p.active, in)
-	p.missed--
 	return in
 }
 
@@ -350,6 +385,3 @@ func (p *Player) Finish() []Action {
 	p.strikes = nil
 	return p.end(Never)
 }
-
-// Missed returns the number of the timeline's injections that have not begun.
-func (p *Player) Missed() int { return p.missed }

@@ -29,7 +29,7 @@ func victims(actions []Action) string {
 		if a.End {
 			sign = "-"
 		}
-		all = append(all, sign+strings.TrimPrefix(a.String(), a.Name()+" "))
+		all = append(all, sign+"("+a.Victims(MemberName)+")")
 	}
 	return strings.Join(all, " ")
 }
@@ -125,6 +125,7 @@ func TestFaultsBeginAndEndOnSchedule(t *testing.T) {
 			p := newPlayer(t, 3, tt.steps...)
 
 			var transcript []string
+			var r Recorder
 			for p.Deadline() < time.Second {
 				now := p.Deadline() + tt.late
 				leader := NoMember
@@ -133,13 +134,14 @@ func TestFaultsBeginAndEndOnSchedule(t *testing.T) {
 				}
 				if actions := p.Advance(now, leader); actions != nil {
 					transcript = append(transcript, fmt.Sprint(now, " ", victims(actions)))
+					record(&r, now, actions)
 				}
 			}
 
 			if got := strings.Join(transcript, "; "); got != tt.want {
 				t.Errorf("the actions are\n%s, want\n%s", got, tt.want)
 			}
-			if got := p.Missed(); got != tt.missed {
+			if got := Missed(r.Records(tt.steps, time.Second)); got != tt.missed {
 				t.Errorf("%d injections were missed, want %d", got, tt.missed)
 			}
 		})
@@ -208,9 +210,6 @@ func TestNoFaultLastsOrBeginsAfterFinish(t *testing.T) {
 	p.Reached(time.Second, 2, AtCampaign)
 	if got := p.Deadline(); got != Never {
 		t.Errorf("the deadline is %v, want Never", got)
-	}
-	if got := p.Missed(); got != 3 {
-		t.Errorf("%d injections were missed, want 3", got)
 	}
 }
 

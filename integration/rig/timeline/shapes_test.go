@@ -57,14 +57,16 @@ func TestDurationsVaryWithinTheirBoundsAndMissNoRepetition(t *testing.T) {
 	step := Step{Fault: Cut, Target: All, For: 700 * ms, Vary: 600 * ms, Every: 1400 * ms}
 	p := NewPlayer(Config{Timeline: Timeline{step}, Members: 3, Duration: 200 * step.Every})
 
+	ended := 0
 	shortest, longest := Never, time.Duration(0)
 	for now := p.Deadline(); now != Never; now = p.Deadline() {
 		if actions := p.Advance(now, 0); actions[0].End {
+			ended++
 			shortest = min(shortest, now%step.Every)
 			longest = max(longest, now%step.Every)
 		}
 	}
-	if shortest < 100*ms || shortest > 200*ms || longest < 1200*ms || longest > 1300*ms || p.Missed() != 0 {
-		t.Errorf("the cuts lasted %v to %v and %d were missed, want 100ms to 1.3s and none", shortest, longest, p.Missed())
+	if shortest < 100*ms || shortest > 200*ms || longest < 1200*ms || longest > 1300*ms || ended != 200 {
+		t.Errorf("the cuts lasted %v to %v and numbered %d, want 100ms to 1.3s and 200", shortest, longest, ended)
 	}
 }

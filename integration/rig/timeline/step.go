@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/raftdv/dv/internal/base/errlist"
 )
 
 const (
@@ -51,26 +49,50 @@ type Step struct {
 // Name returns the fault and the target, such as "pause leader".
 func (s Step) Name() string { return string(s.Fault) + " " + string(s.Target) }
 
+// A phrase is a list of words.
+type phrase []string
+
+func (p *phrase) addIf(set bool, format string, value any) {
+	if set {
+		*p = append(*p, fmt.Sprintf(format, value))
+	}
+}
+
+// Parameters describes all that the step says apart from its name and its times, such as "by 200ms".
+func (s Step) Parameters() string {
+	var p phrase
+	p.addIf(s.Phase != "", "in the phase %s", s.Phase)
+	p.addIf(s.Delay != 0, "by %v", s.Delay)
+	p.addIf(s.Jitter != 0, "± %v", s.Jitter)
+	p.addIf(s.Loss+s.Share != 0, "with probability %v", s.Loss+s.Share)
+	p.addIf(s.Limit != 0, "with the limit %d", s.Limit)
+	return strings.Join(p, " ")
+}
+
 // String describes the step, such as "at 1s: pause leader for 80ms every 2s".
 func (s Step) String() string {
-	var b strings.Builder
-	add := func(set bool, format string, value any) {
-		if set {
-			fmt.Fprintf(&b, format, value)
+	p := phrase{fmt.Sprintf("at %v: %s", s.At, s.Name())}
+	p.addIf(s.Parameters() != "", "%s", s.Parameters())
+	p.addIf(s.For != 0, "for %v", s.For)
+	p.addIf(s.Vary != 0, "± %v", s.Vary)
+	p.addIf(s.Every != 0, "every %v", s.Every)
+
+	text := strings.Join(p, " ")
+	if s.Count > 1 {
+		text += fmt.Sprintf(", %d times", s.Count)
+	}
+	return text
+}
+
+// Parameters lists the distinct parameters of the steps.
+func (t Timeline) Parameters() string {
+	var all []string
+	for _, s := range t {
+		if p := s.Parameters(); p != "" && !slices.Contains(all, p) {
+			all = append(all, p)
 		}
 	}
-
-	fmt.Fprintf(&b, "at %v: %s", s.At, s.Name())
-	add(s.Phase != "", " in the phase %s", s.Phase)
-	add(s.Delay != 0, " by %v", s.Delay)
-	add(s.Jitter != 0, " ± %v", s.Jitter)
-	add(s.Loss+s.Share != 0, " with probability %v", s.Loss+s.Share)
-	add(s.Limit != 0, " with the limit %d", s.Limit)
-	add(s.For != 0, " for %v", s.For)
-	add(s.Vary != 0, " ± %v", s.Vary)
-	add(s.Every != 0, " every %v", s.Every)
-	add(s.Count > 1, ", %d times", s.Count)
-	return b.String()
+	return strings.Join(all, ", ")
 }
 
 // Has reports whether a step injects the given fault.
@@ -94,25 +116,50 @@ func (t Timeline) Validate(members int, duration time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// Validate returns an error that lists the step's problems, one per line, for a cluster of the given
+// A KeyError is a problem that one key of a scenario file causes.
+type KeyError struct {
+	Key string
+	// Unwanted is set if no value would suit the key.
+	Unwanted bool
+	Message  string
+}
+
+func (e *KeyError) Error() string { return e.Message }
+
+// keyErrors holds the problems of a step.
+type keyErrors []error
+
+func (p *keyErrors) addIf(bad bool, key, format string, args ...any) {
+	if bad {
+		*p = append(*p, &KeyError{Key: key, Message: fmt.Sprintf(format, args...)})
+	}
+}
+
+func (p *keyErrors) unwantedIf(bad bool, key, format string, args ...any) {
+	if bad {
+		*p = append(*p, &KeyError{Key: key, Unwanted: true, Message: fmt.Sprintf(format, args...)})
+	}
+}
+
+// Validate returns an error that joins a *KeyError for each of the step's problems, in a cluster of the given
 // size and a timeline of the given duration.
 func (s Step) Validate(members int, duration time.Duration) error {
 	if s.Fault.resource() == 0 {
-		return fmt.Errorf("unknown fault %q: use any of %s", s.Fault, join(Faults()))
+		return &KeyError{Key: "fault", Message: fmt.Sprintf("unknown fault %q: use any of %s", s.Fault, join(Faults()))}
 	}
 
-	var p errlist.List
+	var p keyErrors
 	s.checkTarget(&p, members)
 	s.checkTimes(&p, duration)
 	s.checkParameters(&p)
 	return errors.Join(p...)
 }
 
-func (s Step) checkParameters(p *errlist.List) {
+func (s Step) checkParameters(p *keyErrors) {
 	check := func(key string, isSet, isValid bool, want string) {
 		takes := s.Fault.definition().key == key
-		p.AddIf(isSet && !takes, "the fault %s has no %s: remove that key", s.Fault, key)
-		p.AddIf(takes && !isValid, "the fault %s needs %s", s.Fault, want)
+		p.unwantedIf(isSet && !takes, key, "the fault %s has no %s: remove that key", s.Fault, key)
+		p.addIf(takes && !isValid, key, "the fault %s needs %s", s.Fault, want)
 	}
 	check("delay", s.Delay != 0, s.Delay > 0, "a delay, like delay: 50ms")
 	check("loss", s.Loss != 0, s.Loss > 0 && s.Loss < 1, "a probability below 1, like loss: 0.1")
@@ -125,24 +172,28 @@ func (s Step) checkParameters(p *errlist.List) {
 	}
 
 	fitsDelay := s.Fault == Delay && s.Jitter > 0 && s.Jitter <= s.Delay
-	p.AddIf(s.Jitter != 0 && !fitsDelay, "only the fault delay has a jitter, of at most its delay: change that key")
+	p.addIf(s.Jitter != 0 && !fitsDelay, "jitter",
+		"only the fault delay has a jitter, of at most its delay: change that key")
 }
 
-func (s Step) checkTarget(p *errlist.List, members int) {
+func (s Step) checkTarget(p *keyErrors, members int) {
 	if err := s.Target.validate(members); err != nil {
-		*p = append(*p, err)
+		*p = append(*p, &KeyError{Key: "target", Message: err.Error()})
 		return
 	}
 
 	isLinks := s.Target.parse().to != nil
-	p.AddIf(isLinks && s.Fault.resource() != links, "the fault %s acts on members: use cut, delay or loss for links", s.Fault)
-	p.AddIf(!s.canStrike(members), "%s would affect nothing in a cluster of %d: change the target", s.Name(), members)
+	p.addIf(isLinks && s.Fault.resource() != links, "target",
+		"the fault %s acts on members: use cut, delay or loss for links", s.Fault)
+	p.addIf(!s.canStrike(members), "target",
+		"%s would affect nothing in a cluster of %d: change the target", s.Name(), members)
 	needsAll := s.Fault == AlignTimers || s.Fault == Ring
-	p.AddIf(needsAll && s.Target != All, "the fault %s needs the target all", s.Fault)
+	p.addIf(needsAll && s.Target != All, "target", "the fault %s needs the target all", s.Fault)
 
 	if s.Phase != "" {
-		p.AddIf(!slices.Contains(Phases(), s.Phase), "unknown phase %q: use any of %s", s.Phase, join(Phases()))
-		p.AddIf(!s.Target.HasNominee(), "only the target nominee has a phase: remove that key")
+		p.addIf(!slices.Contains(Phases(), s.Phase), "phase",
+			"unknown phase %q: use any of %s", s.Phase, join(Phases()))
+		p.unwantedIf(!s.Target.HasNominee(), "phase", "only the target nominee has a phase: remove that key")
 	}
 }
 
@@ -175,26 +226,29 @@ func (s Step) canStrike(members int) bool {
 	return false
 }
 
-func (s Step) checkTimes(p *errlist.List, duration time.Duration) {
-	p.AddIf(min(s.At, s.For, s.Vary, s.Every) < 0 || s.Count < 0, "times and counts must not be negative")
-	p.AddIf(s.At >= duration, "the fault begins at %v, but the scenario ends at %v: raise its duration", s.At, duration)
+func (s Step) checkTimes(p *keyErrors, duration time.Duration) {
+	// A scenario file cannot express these values, so they need no key.
+	p.addIf(min(s.At, s.For, s.Vary, s.Every) < 0 || s.Count < 0, "", "times and counts must not be negative")
+	p.addIf(s.At >= duration, "at",
+		"the fault begins at %v, but the scenario ends at %v: raise its duration", s.At, duration)
 
 	isEvent := s.Fault.resource() == raft
-	p.AddIf(isEvent && s.For != 0, "the fault %s has no duration: remove the key for", s.Fault)
-	p.AddIf(s.Fault == Hold && s.For == 0, "the fault hold needs a duration, like for: 300ms")
-	p.AddIf(s.Vary > 0 && s.Vary >= s.For, "the duration varies by %v, so the key for must exceed that", s.Vary)
+	p.unwantedIf(isEvent && s.For != 0, "for", "the fault %s has no duration: remove the key for", s.Fault)
+	p.addIf(s.Fault == Hold && s.For == 0, "for", "the fault hold needs a duration, like for: 300ms")
+	p.addIf(s.Vary > 0 && s.Vary >= s.For, "vary", "the duration varies by %v, so the key for must exceed that", s.Vary)
 
 	if s.Every == 0 {
-		p.AddIf(s.Count > 1 && !s.Target.HasNominee(), "a count of %d needs a period, like every: 2s", s.Count)
+		p.addIf(s.Count > 1 && !s.Target.HasNominee(), "count", "a count of %d needs a period, like every: 2s", s.Count)
 		return
 	}
 
-	p.AddIf(s.Every < MinEvery, "the period of %v is too short: use at least %v", s.Every, MinEvery)
-	p.AddIf(s.Target.HasNominee(), "the target nominee has no period: use count to strike several nominees")
-	p.AddIf(s.For == 0 && !isEvent, "a repeated fault needs a duration, like for: 80ms")
+	p.addIf(s.Every < MinEvery, "every", "the period of %v is too short: use at least %v", s.Every, MinEvery)
+	p.unwantedIf(s.Target.HasNominee(), "every",
+		"the target nominee has no period: use count to strike several nominees")
+	p.addIf(s.For == 0 && !isEvent, "every", "a repeated fault needs a duration, like for: 80ms")
 
 	longest := s.For + s.Vary
-	p.AddIf(longest > s.Every, "the fault lasts %v, which exceeds its period of %v: shorten it", longest, s.Every)
+	p.addIf(longest > s.Every, "for", "the fault lasts %v, which exceeds its period of %v: shorten it", longest, s.Every)
 }
 
 // injections returns how often the step is due in a timeline of the given duration.

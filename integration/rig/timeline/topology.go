@@ -30,7 +30,7 @@ type site struct {
 	members []int
 }
 
-// AddSite adds a site with a group of members, such as "m1+m2".
+// AddSite adds a site with a group of members, such as "m1+m2". For an invalid group, the error is a *KeyError.
 func (t *Topology) AddSite(name, group string) error {
 	if !siteName.MatchString(name) {
 		return errors.New("invalid name for a site: use lowercase letters, digits and hyphens, like east-1")
@@ -43,10 +43,10 @@ func (t *Topology) AddSite(name, group string) error {
 	for _, word := range parseGroup(group) {
 		member, err := ParseMember(word, t.Members)
 		if err != nil {
-			return err
+			return &KeyError{Key: name, Message: err.Error()}
 		}
 		if t.hasSite(member) || slices.Contains(s.members, member) {
-			return fmt.Errorf("%s is listed twice: put each member into one site", word)
+			return &KeyError{Key: name, Message: word + " is listed twice: put each member into one site"}
 		}
 		s.members = append(s.members, member)
 	}

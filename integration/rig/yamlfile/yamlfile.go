@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
+	"strings"
 
 	"go.yaml.in/yaml/v4"
 	"golang.org/x/text/encoding/unicode"
@@ -77,15 +79,14 @@ func countNodes(n *yaml.Node) int {
 	return count
 }
 
-// unfinished has a remedy for each context in which the parser notices only later that something is missing.
-var unfinished = map[string]string{
-	"while parsing a flow sequence":  "this list lacks a comma or its closing ]",
-	"while parsing a flow mapping":   "this mapping lacks a comma or its closing }",
-	"while scanning a quoted scalar": "this text lacks its closing quote, or has an invalid escape",
-	"while scanning a simple key":    "write a colon and a space after the key",
-}
+// maxQuoted bounds the characters of a line that a Mistake quotes.
+const maxQuoted = 100
 
-// explain converts an error of the parser.
+// quoteAdvice is true of every file, whatever its mistake.
+const quoteAdvice = `put text that contains punctuation in single quotes as a whole, like 'Why: is it "fast"?'`
+
+// explain converts an error of the parser. It does not guess the cause, which can precede the line at which the parser
+// has failed.
 func explain(text []byte, err error) *Mistake {
 	e, ok := errors.AsType[*yaml.LoadError](err)
 	if !ok {
@@ -97,26 +98,40 @@ func explain(text []byte, err error) *Mistake {
 		lines := bytes.Split(text[:min(e.Mark.Index, len(text))], []byte("\n"))
 		return &Mistake{len(lines), len(lines[len(lines)-1]) + 1, cause + ": save the file as plain text in UTF-8"}
 	}
-	if remedy, ok := unfinished[e.ContextMsg]; ok {
-		return &Mistake{e.ContextMark.Line, e.ContextMark.Column,
-			fmt.Sprintf("%s in line %d: %s", cause, e.Mark.Line, remedy)}
+
+	// The context is the bracket, quote or key that the parser could not finish, unless it is a whole block.
+	at := e.Mark
+	where := "in or before"
+	if e.ContextMark.Line > 0 && e.ContextMark.Line < at.Line && unfinished(e.ContextMsg) {
+		at = e.ContextMark
+		where = "in or after"
 	}
 
-	// The scanner reads ahead of the parser, so it can fail at a mere consequence of an unclosed bracket.
-	characters := bytes.Runes(text) // The index counts these.
-	at := min(e.Mark.Index, len(characters))
-	before, rest := characters[:at], characters[at:]
-	if e.Stage == yaml.ScannerStage && e.ContextMsg == "" && len(rest) > 0 {
-		if _, earlier := Parse([]byte(string(before))); earlier != nil && earlier.Line < e.Mark.Line {
-			return earlier
-		}
-	}
+	// The parser may fail at the end of the file, which is no line.
+	lines := strings.Split(strings.TrimRight(string(text), "\r\n"), "\n")
+	number := min(max(at.Line, 1), len(lines))
+	line := strings.TrimRight(lines[number-1], " \r")
 
-	switch {
-	case len(rest) > 0 && rest[0] == '\t':
-		cause = "invalid YAML: found a tab: indent with spaces"
-	case e.ContextMsg == "while parsing a block mapping", e.ContextMsg == "while parsing a block collection":
-		cause += ": check the indentation"
+	advice := quoteAdvice
+	if strings.HasPrefix(strings.TrimLeft(line, " "), "\t") {
+		advice = "indent with spaces, not with tabs"
 	}
-	return &Mistake{e.Mark.Line, e.Mark.Column, cause}
+	return &Mistake{number, max(at.Column, 1), fmt.Sprintf("%s, %s the line %s: %s", cause, where, quote(line), advice)}
+}
+
+// unfinished reports whether the parser notices only later, in the given context, that something is missing.
+func unfinished(context string) bool {
+	return strings.Contains(context, "flow") || strings.Contains(context, "quoted") || strings.Contains(context, "key")
+}
+
+// quote returns the beginning of a line, with visible tabs and control characters.
+func quote(line string) string {
+	line = strings.TrimLeft(line, " ")
+	if characters := []rune(line); len(characters) > maxQuoted {
+		line = string(characters[:maxQuoted]) + "…"
+	}
+	if strings.Contains(line, "\t") {
+		return strconv.Quote(line)
+	}
+	return fmt.Sprintf("%#q", line)
 }

@@ -29,18 +29,25 @@ seeds: {count: 2}
 `
 
 // Each mistake is made in every line that allows it.
-func TestMistakeGetsItsLineAndCause(t *testing.T) {
-	for _, tt := range []struct{ name, old, new, cause string }{
-		{name: "tab", old: "  ", new: "\t", cause: "indent with spaces"},
-		{name: "open list", old: "]", cause: "closing ]"},
-		{name: "open mapping", old: "}", cause: "closing }"},
-		{name: "open quote", old: `."`, cause: "closing quote"},
-		{name: "Windows-1252", old: "µ", new: "\xb5", cause: "UTF-8"},
-		{name: "control character", old: ": ", new: ": \x01", cause: "plain text"},
-		{name: "indentation", old: "  members", new: "   members", cause: "check the indentation"},
-		{name: "indentation", old: "  rtt", new: " rtt", cause: "check the indentation"},
-		{name: "no space", old: "duration: ", new: "duration:", cause: "a colon and a space"},
-		{name: "second document", old: "duration: 5s", new: "---", cause: "second document"},
+func TestMistakeGetsItsLineAndAdvice(t *testing.T) {
+	const quotes = "single quotes"
+	for _, tt := range []struct {
+		name, old, new, advice string
+		unquoted               bool
+	}{
+		{name: "tab", old: "  ", new: "\t", advice: "indent with spaces"},
+		{name: "open list", old: "]", advice: quotes},
+		{name: "open quote", old: `."`, advice: quotes},
+		{name: "colon in text", old: `"Ünïcode comes first."`, new: "Question: is dv faster?", advice: quotes},
+		{name: "quotes in text", old: `"Ünïcode comes first."`, new: `"dv" is faster`, advice: quotes},
+		{name: "braces in text", old: "leader}", new: "${who}}", advice: quotes},
+		{name: "indentation", old: "  members", new: "   members", advice: quotes},
+		{name: "indentation", old: "  rtt", new: " rtt", advice: quotes},
+		{name: "no space", old: "duration: ", new: "duration:", advice: quotes},
+		{name: "open mapping", old: "}", advice: quotes},
+		{name: "Windows-1252", old: "µ", new: "\xb5", advice: "UTF-8", unquoted: true},
+		{name: "control character", old: ": ", new: ": \x01", advice: "plain text", unquoted: true},
+		{name: "second document", old: "duration: 5s", new: "---", advice: "second document", unquoted: true},
 	} {
 		for _, newline := range []string{"\n", "\r\n"} {
 			lines := strings.Split(sample, "\n")
@@ -52,17 +59,20 @@ func TestMistakeGetsItsLineAndCause(t *testing.T) {
 				edited := slices.Clone(lines)
 				edited[i] = strings.Replace(line, tt.old, tt.new, 1)
 				_, got := Parse([]byte(strings.Join(edited, newline)))
-				if got == nil || got.Line != i+1 || !strings.Contains(got.Cause, tt.cause) {
-					t.Errorf("%s in line %d: got %+v, want that line and %q", tt.name, i+1, got, tt.cause)
+				if got == nil || got.Line != i+1 || !strings.Contains(got.Cause, tt.advice) {
+					t.Errorf("%s in line %d: got %+v, want that line and %q", tt.name, i+1, got, tt.advice)
+				} else if !tt.unquoted && !strings.Contains(got.Cause, strings.TrimSpace(edited[i])) {
+					t.Errorf("%s in line %d: %q does not quote the line", tt.name, i+1, got.Cause)
 				}
 			}
 		}
 	}
 }
 
-func TestUnclosedBracketIsReportedInsteadOfItsConsequence(t *testing.T) {
-	if _, got := Parse([]byte("a:\n  - {b: 1, c: 2\n  - {b: 1}\nd: 1\n")); got == nil || got.Line != 2 {
-		t.Errorf("got %+v, want a mistake in line 2", got)
+func TestMistakeThatTheParserNoticesLateIsNotBlamedOnThatLine(t *testing.T) {
+	_, got := Parse([]byte("a:\n  - {b: 1, c: 2\n  - {b: 1}\nd: 1\n"))
+	if got == nil || !strings.Contains(got.Cause, "in or before the line `d: 1`") {
+		t.Errorf("got %+v, want a mistake in or before the last line", got)
 	}
 }
 
