@@ -113,6 +113,6 @@ func TestPageShowsTheRecordsOfAScenario(t *testing.T) {
 	}
 
 	e := mustCheck(t, storeHistory(t, Store(t.TempDir()), test, time.Now(), ops))
-	wantText(t, readPage(t, e.Dir, ReportFile), "slow-disk leader by 1ms</a><td>m2<td>1.00<td>3.50", "no effect: no sync",
-		"<td>pause leader<td>–<td>–<td>–", "not injected: it found no target in time")
+	wantText(t, readPage(t, e.Dir, ReportFile), "slow-disk leader by 1ms</a> at <b>m2</b><td>1.00<td>3.50", "no effect: no sync",
+		"<td>pause leader<td>–<td>–", "not injected: it found no target in time")
 }

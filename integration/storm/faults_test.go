@@ -102,7 +102,7 @@ seeds: {count: 1}
 	sum := summarize(t, s, newRun(t, s), Selection{}, s.Simulate)
 	wantText(t, reportText(t, sum, TrialFile), "omitted", "Fault: slow-disk leader by 300ms (m", "End of fault: slow-disk")
 
-	rows := regexp.MustCompile(`partition leader m\d [\d.]+ [\d.]+ packets are lost on m|slow-disk leader by 300ms m\d 12.00 13.00 m\d had `)
+	rows := regexp.MustCompile(`partition leader at m\d [\d.]+ [\d.]+ packets are lost on m|slow-disk leader by 300ms at m\d 12.00 13.00 m\d had `)
 	if got := rows.FindAllString(reportText(t, sum, ReportFile), -1); len(got) != 5 {
 		t.Errorf("the page lists the faults %q, want five", got)
 	}
@@ -140,7 +140,7 @@ expect: [ops.min >= baseline]
 		t.Errorf("the vain faults are %v, want that of the baseline and no violation", sum.vain[Real])
 	}
 	wantText(t, reportText(t, sum, ReportFile), "inconclusive (real)", "real trial 0 has missed the fault stall-disk leader",
-		"(real trial 0): 1 missed fault", "stall-disk leader m2 0.00 1.00 no effect: idle", "(real trial 1)", realFaultsFile)
+		"(real trial 0): 1 missed fault", "stall-disk leader at m2 0.00 1.00 no effect: idle", "(real trial 1)", realFaultsFile)
 	wantText(t, reportText(t, sum, jsonFile), `"holds": false, "inconclusive": true`)
 
 	var out strings.Builder

@@ -14,6 +14,7 @@ import (
 // layoutFaults is a script that lists what makes the page hard to read.
 const layoutFaults = `(() => {
 	const faults = [], box = e => e.getBoundingClientRect()
+	if (document.documentElement.scrollWidth > innerWidth) faults.push("the page is too wide")
 	for (const e of document.querySelectorAll("table, pre, figure")) {
 		if (box(e).right > innerWidth || e.scrollWidth > e.clientWidth + 1) faults.push("too wide: " + e.textContent)
 	}
@@ -72,7 +73,9 @@ expect: [time_to_leader.max < 1ms]
 		}
 
 		page.Navigate("file://" + filepath.Join(dir, ReportFile))
-		page.CheckLayout("storm-" + name)
+		if name == "ticks" {
+			page.CheckLayout("storm") // The other pages are so long that their screenshots take seconds.
+		}
 
 		const a4 = 700 // pixels between the margins
 		for _, width := range []int{390, a4, 1280} {
@@ -88,7 +91,7 @@ expect: [time_to_leader.max < 1ms]
 		page.Eval("document.body.textContent", &text)
 		wanted := []string{
 			fmt.Sprintf("Incomplete: %d of %d simulated trials", len(s.Cells), s.Trials()),
-			"but not all trials have run", "ops.p50 (1/s)", "results.csv", "kill leaderm", sum.Verdicts[0].Replay,
+			"but not all trials have run", "ops.p50 (1/s)", "results.csv", "kill leader at m", sum.Verdicts[0].Replay,
 		}
 		if name == "series" {
 			wanted = append(wanted, "auto2ms5ms10ms20ms30ms50ms80ms")

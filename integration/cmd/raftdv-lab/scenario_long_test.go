@@ -70,7 +70,7 @@ expect: [missed.sum = 0]
 		t.Fatal(err)
 	}
 
-	row := regexp.MustCompile(`slow-disk first-follower by 200ms(</a>)?<td>m\d<td>.*\n.*<b>no effect: m\d: no fsync`)
+	row := regexp.MustCompile(`slow-disk first-follower by 200ms(</a>)? at <b>m\d</b><td>.*\n.*<b>no effect: m\d: no fsync`)
 	for file, args := range map[string][]string{
 		"runs/vain/report.html":   {"storm", "vain.yaml", "--real"},
 		"store/latest/index.html": {"jepsen", "--scenario=vain.yaml"},

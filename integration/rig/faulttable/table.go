@@ -18,7 +18,7 @@ const Style template.CSS = `
 .faults{overflow-x:auto}.faults table{border-collapse:collapse;width:100%;margin:0;font-size:14px}
 .faults :is(th,td){text-align:left;vertical-align:top;padding:4px 12px 0 0;border:0;white-space:normal}
 .faults :is(th,td){overflow-wrap:normal}.faults :is(thead,tbody){border-bottom:1px solid var(--line)}
-.faults td[colspan]{color:var(--faint);padding:0 0 4px;overflow-wrap:anywhere}.faults td b{color:var(--bad)}
+.faults td[colspan]{color:var(--faint);padding:0 0 4px;overflow-wrap:anywhere}.faults td[colspan] b{color:var(--bad)}
 @media print,(max-width:600px){.faults table{font-size:12px}.faults :is(th,td){padding-right:6px}}`
 
 // unknown stands for a value that a record lacks.
@@ -62,7 +62,7 @@ func Of(records []timeline.Record) Table {
 
 // Columns returns the number of columns.
 func (t Table) Columns() int {
-	const ofRecord = 4
+	const ofRecord = 3
 	return ofRecord + len(t.Headings)
 }
 

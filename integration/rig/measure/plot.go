@@ -176,7 +176,7 @@ func open(b *strings.Builder, title, note string, width, height int) {
 		height += barHeight
 	}
 
-	lines := wrap(title, width*2/3) // The letters of a title are large and bold.
+	lines := titleLines(title, width)
 	top := -max(len(lines)-1, 0) * lineHeight
 	fmt.Fprintf(b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 %d %d %d" role="img" aria-label="%s">`,
 		top, width, height-top, html.EscapeString(title))
@@ -188,6 +188,23 @@ func open(b *strings.Builder, title, note string, width, height int) {
 	if note != "" {
 		fmt.Fprintf(b, `<text class="faint" x="8" y="%d">%s</text>`, height-8, html.EscapeString(note))
 	}
+}
+
+// titleLines breaks a title, whose letters are large and bold, into lines. It also breaks a word that is too wide.
+func titleLines(title string, width int) (lines []string) {
+	const letter = 14 // the width of a wide one
+
+	room := width * 2 / 3
+	for _, line := range wrap(title, room) {
+		if textWidth(line) <= room {
+			lines = append(lines, line)
+			continue
+		}
+		for part := range slices.Chunk([]rune(line), width/letter) {
+			lines = append(lines, string(part))
+		}
+	}
+	return lines
 }
 
 // axis maps values to pixel coordinates.
