@@ -55,9 +55,9 @@ func TestResumedCommandWritesReportsOfUninterruptedOne(t *testing.T) {
 	wantText(t, readPage(t, dv.Dir, ReportFile), "<th>stock, 3 members", stock.Time()+"/index.html")
 	wantText(t, readPage(t, stock.Dir, ReportFile), "<th>dv, 3 members", dv.Time()+"/index.html")
 
-	// The terminal and the page agree on when the fault began and ended.
+	// The page names the victims, and agrees with the terminal on when the fault began and ended.
 	times := regexp.MustCompile(`([\d.]+) s  (?:start|heal) `).FindAllStringSubmatch(out, -1)
-	wantText(t, readPage(t, stock.Dir, ReportFile), "</a><td>"+times[0][1]+" <td>"+times[1][1]+"<td>")
+	wantText(t, readPage(t, stock.Dir, ReportFile), "</b><td>"+times[0][1]+"<td>"+times[1][1]+"<td>")
 }
 
 // A second Ctrl-C kills the tool too.

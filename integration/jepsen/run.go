@@ -162,7 +162,7 @@ func (r *run) runSchedule(ctx context.Context) bool {
 func (r *run) inject(ctx context.Context, f *Fault, number int) bool {
 	if r.test.Availability {
 		if cohort, err := r.startCohort(ctx, number); err != nil {
-			fmt.Fprintf(r.log, "%7.1f s  availability is not measured: %v\n", r.history.Now().Seconds(), err)
+			fmt.Fprintf(r.log, "%7.2f s  availability is not measured: %v\n", r.history.Now().Seconds(), err)
 		} else {
 			defer cohort.Finish(ctx)
 		}
@@ -258,7 +258,7 @@ func (r *recorder) recordValue(name string, value history.Value, do func(*histor
 		at = op.Begin
 	}
 	if name == opStart || name == opEffect || name == opHeal || op.Type != history.OK {
-		fmt.Fprintf(r.log, "%7.1f s  %s\n", at.Seconds(), &op)
+		fmt.Fprintf(r.log, "%7.2f s  %s\n", at.Seconds(), &op)
 	}
 	return op.Type == history.OK
 }
@@ -292,6 +292,6 @@ func (r *run) recordCrashes() {
 			}
 			return history.OK
 		})
-		fmt.Fprintf(r.log, "%7.1f s  %s exited unexpectedly and was restarted\n", op.Begin.Seconds(), m.Name)
+		fmt.Fprintf(r.log, "%7.2f s  %s exited unexpectedly and was restarted\n", op.Begin.Seconds(), m.Name)
 	}
 }

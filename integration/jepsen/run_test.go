@@ -28,6 +28,6 @@ func TestTerminalAndReportAgreeOnTimesOfFault(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := analyze(t.Context(), planned(t, 3, 1, "kill"), ops).Faults[0]
-		wantText(t, log.String(), fmt.Sprintf("%.1f s start", f.Begin.Seconds()), fmt.Sprintf("%.1f s heal", f.Healed.Seconds()))
+		wantText(t, log.String(), fmt.Sprintf("%.2f s start", f.Begin.Seconds()), fmt.Sprintf("%.2f s heal", f.Healed.Seconds()))
 	})
 }
