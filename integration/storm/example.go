@@ -171,7 +171,9 @@ func (s *Spec) logOf(stored *Result) ([]simulate.LabEvent, error) {
 		return nil, err
 	}
 
+	// Early releases did not count a fault without effect as missed, but their trials take the same course.
 	again := s.result(stored.Trial, r)
+	again.Values[metricIndex("missed")] = stored.stored("missed")
 	if !slices.Equal(s.row(&again), s.row(stored)) {
 		return nil, fmt.Errorf("%w, because trial %d now has another result: "+
 			"use the version that has run it", errNoExample, stored.Trial)

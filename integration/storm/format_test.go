@@ -80,3 +80,15 @@ func checkResults(t *testing.T, file string, results []Result) {
 		}
 	}
 }
+
+func TestTrialWhoseVainFaultWasNotCountedIsStillDrawn(t *testing.T) {
+	s := mustParse(t, "{name: x, timeline: [{fault: campaign, target: leader}], seeds: {count: 1}, duration: 100ms}")
+	sum := summarize(t, s, t.TempDir(), Selection{}, func(trial uint64) (Result, error) {
+		r, err := s.Simulate(trial)
+		r.Values[metricIndex("missed")]--
+		return r, err
+	})
+	if _, err := sum.drawExample(sum.chooseExample()); err != nil {
+		t.Error(err)
+	}
+}
