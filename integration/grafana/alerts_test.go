@@ -157,7 +157,7 @@ var faults = map[string]struct {
 	"a database is larger than the free space": {
 		want: []string{"raftdvDefragmentationWouldNotFit", "raftdvDiskSpaceLow"},
 		do: func(t *testing.T) *watched {
-			return withFreeSpace(t, survey.WALSegment*3/4, survey.WALSegment)
+			return withFreeSpace(t, 110e6, 140e6) // A further WAL segment does not fill the disk.
 		},
 	},
 	"a database grows": {want: []string{"raftdvDatabaseNearQuota"}, do: func(t *testing.T) *watched {

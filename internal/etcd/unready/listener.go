@@ -92,8 +92,8 @@ func (l *listener) run(unready context.Context) {
 	// A connection that outlived its request would never reach etcd.
 	server := limit.Server(http.HandlerFunc(l.serve))
 	server.SetKeepAlivesEnabled(false)
-	server.ErrorLog = log.New(io.Discard, "", 0) // etcd does not log its clients' errors either.
-	go server.Serve(ownListener{conns: l.own, addr: l.Addr()})
+	server.ErrorLog = log.New(io.Discard, "", 0)                                // etcd does not log its clients' errors either.
+	go func() { _ = server.Serve(ownListener{conns: l.own, addr: l.Addr()}) }() // It ends when own is closed.
 
 	var sorting sync.WaitGroup
 	defer sorting.Wait()

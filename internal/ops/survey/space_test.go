@@ -31,8 +31,6 @@ func withReserve(n uint64) func(int, *Answer) {
 	}
 }
 
-func free(n uint64) *uint64 { return &n }
-
 // withDatabase gives m3 a database and a quota. If the quota is 0, only its metrics say that it is 100.
 func withDatabase(size, quota int64) func(int, *Answer) {
 	return func(i int, a *Answer) {
@@ -51,20 +49,20 @@ func TestLackOfSpaceIsReportedBeforeItForbidsRestart(t *testing.T) {
 		full     = "degraded, tolerates 1, may stop [m1 and m2] | m3 is out of disk space"
 		nearness = " | the database of m3 nears its quota"
 	)
-	plenty := free(gigabyte)
+	plenty := new(uint64(gigabyte))
 
 	for name, tc := range map[string]struct {
 		scene scene
 		want  string
 	}{
-		"enough":                  {scene{edit: withSpace(free(LowSpace), free(LowSpace), LowSpace)}, healthy},
+		"enough":                  {scene{edit: withSpace(new(uint64(LowSpace)), new(uint64(LowSpace)), LowSpace)}, healthy},
 		"unknown":                 {scene{edit: withSpace(nil, nil, gigabyte)}, healthy},
-		"one segment":             {scene{edit: withSpace(plenty, free(MinWALSpace), 0)}, low},
-		"no segment":              {scene{edit: withSpace(plenty, free(MinWALSpace-1), 0)}, full},
+		"one segment":             {scene{edit: withSpace(plenty, new(uint64(MinWALSpace)), 0)}, low},
+		"no segment":              {scene{edit: withSpace(plenty, new(uint64(MinWALSpace-1)), 0)}, full},
 		"a reserve and a margin":  {scene{edit: withReserve(WALSegment / 2)}, low},
 		"only a reserve":          {scene{edit: withReserve(WALSegment/2 - 1)}, full},
-		"little for the database": {scene{edit: withSpace(free(MinDataSpace), plenty, 0)}, low},
-		"none for the database":   {scene{edit: withSpace(free(0), nil, gigabyte)}, full},
+		"little for the database": {scene{edit: withSpace(new(uint64(MinDataSpace)), plenty, 0)}, low},
+		"none for the database":   {scene{edit: withSpace(new(uint64(0)), nil, gigabyte)}, full},
 		"no room for a copy": {
 			scene{edit: withSpace(plenty, plenty, gigabyte+1)},
 			healthy + " | m3 lacks the space for a defragmentation",
@@ -93,7 +91,7 @@ func TestLackOfSpaceIsReportedBeforeItForbidsRestart(t *testing.T) {
 }
 
 func TestRefusalNamesSpaceAndCanBeWaitedOut(t *testing.T) {
-	s := scene{edit: withSpace(free(0), free(0), 0)}
+	s := scene{edit: withSpace(new(uint64(0)), new(uint64(0)), 0)}
 	if err := s.assess().CheckStop("m3"); err == nil || errors.Is(err, ErrFinal) || !strings.Contains(err.Error(), "free space") {
 		t.Errorf("CheckStop() = %v, want an error about space that is not final", err)
 	}
@@ -106,10 +104,10 @@ func TestRefusalNamesSpaceAndCanBeWaitedOut(t *testing.T) {
 }
 
 func TestOnlyMeasurementEndsProblemOfSpace(t *testing.T) {
-	full := scene{edit: withSpace(free(0), free(0), 0)}
+	full := scene{edit: withSpace(new(uint64(0)), new(uint64(0)), 0)}
 	p := full.assess().Problems[0]
 
-	freed := withSpace(free(gigabyte), free(gigabyte), 0)
+	freed := withSpace(new(uint64(gigabyte)), new(uint64(gigabyte)), 0)
 	for name, tc := range map[string]struct {
 		scene scene
 		want  bool
