@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/base/printable"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/internal/ops/sidecar"
@@ -259,6 +260,9 @@ func writeNo(w io.Writer, cfg statusConfig, a *survey.Assessment, refusal error)
 
 // isStderr reports whether w leads to the same terminal, pipe or file as the standard error.
 func isStderr(w io.Writer) bool {
+	if p, ok := w.(printable.Writer); ok {
+		w = p.To
+	}
 	f, ok := w.(*os.File)
 	if !ok {
 		return false
