@@ -116,6 +116,11 @@ func peakHeap(t *testing.T, machine bulky) uint64 {
 			return r
 		}
 
+		c.loseDirectory(1) // The harness keeps its log in memory.
+		cfg := c.config(1)
+		cfg.Disk = nil
+		must(c, Create(cfg))
+
 		first := open(1, new(machine))
 		for range 8 {
 			_, err := first.Propose(c.Context(), nil)
