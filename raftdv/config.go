@@ -65,7 +65,7 @@ type Config struct {
 
 	// PlaceLeader makes a leader hand over to a healthy voter that has a higher LeaderPriority, or that has
 	// been clearly nearer to a majority for a minute. It takes effect while all voters set it, and none sets
-	// DisableFastElections or DisableRetry. See docs/operators/leader.md.
+	// DisableFastElections or DisableRetry. See docs/design/elections.md#placement.
 	PlaceLeader bool
 	// LeaderPriority is this member's preference as the leader, from -100 to 100. It requires PlaceLeader.
 	LeaderPriority int

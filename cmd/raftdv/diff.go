@@ -23,7 +23,7 @@ Files that were saved at different indexes are compared at the last revision tha
 of them have.
 
 The exit code is 0 only if all files could be read and no difference was found. See
-docs/operators/data-check.md for the whole procedure.`,
+docs/operators/backup.md for the whole procedure.`,
 		Args:    cobra.MinimumNArgs(2),
 		PreRunE: cli.RequireFiles,
 		RunE:    func(cmd *cobra.Command, paths []string) error { return diff(paths, cmd.OutOrStdout()) },

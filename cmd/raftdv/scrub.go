@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-var errWrongData = errors.New("the member's data may be wrong: follow docs/operators/data-check.md")
+var errWrongData = errors.New("the member's data may be wrong: follow docs/operators/backup.md#compare-the-members-data")
 
 func newScrubCmd() *cobra.Command {
 	var cfg adminclient.Config

@@ -94,11 +94,11 @@ func TestCustomSettingsAreApplied(t *testing.T) {
 	}
 }
 
-// entryParts holds the labels of the paragraphs that an alert's entry in the runbook must have, in their order.
-var entryParts = []string{"**What happened:**", "**Clients notice:**", "**Run:**", "**Do:**"}
+// remedyLabel begins the remedy in an entry of the runbook. The text before it says what has happened.
+const remedyLabel = "**Do:**"
 
 // checkRunbook returns an error unless the runbook's third-level sections are exactly the entries that the rules link
-// to, in the same order, and each has all of entryParts.
+// to, in the same order, and each has a description and a remedy.
 func checkRunbook(rules, book string) error {
 	var linked []string
 	for _, m := range regexp.MustCompile(`runbook_url: \S+/runbook\.md#(\S+)`).FindAllStringSubmatch(rules, -1) {
@@ -112,16 +112,12 @@ func checkRunbook(rules, book string) error {
 	var errs []error
 	for _, section := range strings.Split(book, "\n### ")[1:] {
 		entry, _, _ := strings.Cut(section, "\n## ")
-		heading, _, _ := strings.Cut(entry, "\n")
+		heading, body, _ := strings.Cut(entry, "\n")
 		anchors = append(anchors, strings.ToLower(strings.ReplaceAll(heading, " ", "-")))
 
-		for _, part := range entryParts {
-			_, rest, found := strings.Cut(entry, "\n\n"+part+" ")
-			if !found {
-				errs = append(errs, fmt.Errorf("the entry %q lacks the paragraph %s", heading, part))
-				continue
-			}
-			entry = rest
+		description, _, found := strings.Cut(body, "\n"+remedyLabel+" ")
+		if !found || strings.TrimSpace(description) == "" {
+			errs = append(errs, fmt.Errorf("the entry %q needs a description, followed by %s", heading, remedyLabel))
 		}
 	}
 	if !slices.Equal(linked, anchors) {
@@ -140,7 +136,8 @@ func TestRunbookCoversEveryAlert(t *testing.T) {
 	// The section after this entry has the same parts, which must not count for the entry.
 	const heading = "### Lossy link"
 	start := strings.Index(book, heading)
-	for _, removed := range append([]string{heading}, entryParts...) {
+	description, _, _ := strings.Cut(book[start+len(heading)+1:], "\n"+remedyLabel)
+	for _, removed := range []string{heading, description, remedyLabel} {
 		planted := book[:start] + strings.Replace(book[start:], removed, "", 1)
 		if checkRunbook(rules, planted) == nil {
 			t.Errorf("the check wrongly accepted an entry from which %q was removed", removed)

@@ -197,7 +197,9 @@ func (c Cause) Advice() string {
 	case Unreachable:
 		return "Check that the member runs, and that its peers can reach its peer URL."
 	case CutOff:
-		return "Check that the other members run, and check the network between this member and them."
+		return "Check that the other members run, and check the network between this member and them. " +
+			"Do not restart this member: without a quorum, it would answer no client. " +
+			"If a majority can never return, follow the runbook to recover from the lost quorum."
 	case Defragmenting:
 		return "Wait for it to finish before you defragment or stop another member."
 	case DiskHung:

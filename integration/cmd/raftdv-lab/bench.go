@@ -29,7 +29,7 @@ and failover measure a cluster of yours instead, and compare shows two such resu
 
 Results are ratios with confidence intervals. An interval that contains 1 means that no
 difference was detected. The confidence is at least 95% with six or more pairs, and is
-printed otherwise. See docs/operators/performance.md for the method and its limits.
+printed otherwise. See docs/research/benchmarks.md for the method and its limits.
 
 ` + benchJSONHelp,
 		Args: cobra.NoArgs, // Without this, an unknown subcommand would print the help and succeed.

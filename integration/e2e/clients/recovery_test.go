@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +23,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 const (
@@ -29,6 +31,10 @@ const (
 	earlyAnswersFlag = "--dv-early-answers=on"
 	// abandonAfter is when the clients of these tests give up a write that can no longer be committed.
 	abandonAfter = 2 * time.Second
+	// doomedRoundTrip is the round-trip time between the members of startDoomed.
+	doomedRoundTrip = 200 * time.Millisecond
+	// backupPage has the procedures that these tests follow.
+	backupPage = "docs/operators/backup.md"
 )
 
 func (c *testCluster) build(p cluster.Program) string {
@@ -38,21 +44,33 @@ func (c *testCluster) build(p cluster.Program) string {
 	return path
 }
 
-// loseMajority starts a cluster, and cuts the links to its leader while a follower's client writes. The follower
-// commits the last writes early, and the leader never learns that they are committed. The followers are then killed.
-func loseMajority(t *testing.T, voters int, flags ...string) (c *testCluster, leader *cluster.Member, acknowledged *ledger.Ledger) {
+// startDoomed starts a cluster for killMajority.
+func startDoomed(t *testing.T, cfg cluster.Config) *testCluster {
 	t.Helper()
-	const roundTrip = 200 * time.Millisecond
 
 	// The followers must not elect another leader, whose writes the old one could not have.
-	args := append([]string{"--dv-elections=off", "--election-timeout=5000"}, flags...)
-	c = startEmulatedWith(t, roundTrip, cluster.Config{Size: voters, Args: args})
+	cfg.Args = append([]string{"--dv-elections=off", "--election-timeout=5000"}, cfg.Args...)
+	return startEmulatedWith(t, doomedRoundTrip, cfg)
+}
+
+// loseMajority starts a cluster, and calls killMajority.
+func loseMajority(t *testing.T, voters int, flags ...string) (c *testCluster, leader *cluster.Member, acknowledged *ledger.Ledger) {
+	t.Helper()
+	c = startDoomed(t, cluster.Config{Size: voters, Args: flags})
+	leader, acknowledged = c.killMajority()
+	return c, leader, acknowledged
+}
+
+// killMajority cuts the links to the leader while a follower's client writes. The follower commits the last writes
+// early, and the leader never learns that they are committed. The followers are then killed.
+func (c *testCluster) killMajority() (leader *cluster.Member, acknowledged *ledger.Ledger) {
+	c.t.Helper()
 	leader, followers := c.roles()
 	atFollower := c.client(followers[0])
 	acknowledged = ledger.New("ledger/")
 
 	var writes sync.WaitGroup
-	ticker := time.NewTicker(roundTrip / 10)
+	ticker := time.NewTicker(doomedRoundTrip / 10)
 	defer ticker.Stop()
 	for i := 0; acknowledged.Writes() < 50; i++ {
 		<-ticker.C
@@ -65,14 +83,14 @@ func loseMajority(t *testing.T, voters int, flags ...string) (c *testCluster, le
 	}
 
 	to := slices.Index(c.Members(), leader)
-	inbound := slices.DeleteFunc(netns.Around(to, voters), func(l netns.Link) bool { return l.To != to })
+	inbound := slices.DeleteFunc(netns.Around(to, len(c.Members())), func(l netns.Link) bool { return l.To != to })
 	c.net.Set(netns.Shape{Loss: 100}, inbound...)
 	writes.Wait()
 
 	for _, m := range followers {
 		m.Kill()
 	}
-	return c, leader, acknowledged
+	return leader, acknowledged
 }
 
 // verifyAlone starts m with the given binary and arguments, checks it for the acknowledged writes, and stops it.
@@ -211,7 +229,7 @@ func TestMemberForcesAgainUnlessAddedVotersAreMajority(t *testing.T) {
 	expectMembers(3)
 }
 
-// A candidate is the result of the commands in early-answers.md for one survivor.
+// A candidate is the result of the documented commands for one survivor.
 type candidate struct {
 	Term     uint64 `json:"last-term"`
 	Index    uint64 `json:"last-index"`
@@ -223,39 +241,95 @@ func compareCandidates(a, b candidate) int {
 	return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index))
 }
 
-// recoveryScript returns the commands in early-answers.md.
-func (c *testCluster) recoveryScript() string {
+// stepCommands matches the block of commands in a numbered step.
+var stepCommands = regexp.MustCompile(`(?m)(^ {7}.*\n)+`)
+
+// documented returns the blocks of commands in a section of backupPage, which must have want of them.
+func (c *testCluster) documented(heading string, want int) []string {
 	c.t.Helper()
-	page, err := os.ReadFile("../../../docs/operators/early-answers.md")
+	page, err := os.ReadFile(filepath.Join("../../..", backupPage))
 	c.check(err)
-	_, script, _ := strings.Cut(string(page), "```sh\n")
-	script, _, _ = strings.Cut(script, "```")
-	return script
+	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n#")
+
+	blocks := stepCommands.FindAllString(section, -1)
+	if len(blocks) != want {
+		c.t.Fatalf("the section %q has %d blocks of commands, want %d", heading, len(blocks), want)
+	}
+	return blocks
 }
 
-// snapshotCopy runs the commands in early-answers.md for the stopped member m.
-func (c *testCluster) snapshotCopy(m *cluster.Member) candidate {
+// shell runs script in dir. Its environment has only env, and a PATH with the programs that backupPage uses.
+func (c *testCluster) shell(dir, script string, env ...string) (string, error) {
 	c.t.Helper()
-	path := []string{filepath.Dir(m.Binary()), filepath.Dir(c.build(cluster.Etcdctl)), os.Getenv("PATH")}
+	path := []string{filepath.Dir(c.Members()[0].Binary())}
+	for _, p := range []cluster.Program{cluster.Etcdctl, cluster.Etcdutl, cluster.Tool} {
+		if strings.Contains(script, p.Name+" ") {
+			path = append(path, filepath.Dir(c.build(p)))
+		}
+	}
 
-	cmd := exec.CommandContext(c.ctx, "sh", "-ec", c.recoveryScript())
-	cmd.Dir = c.t.TempDir()
-	cmd.Env = []string{"PATH=" + strings.Join(path, ":"), "DATA_DIR=" + m.DataDir()}
+	cmd := exec.CommandContext(c.ctx, "sh", "-c", script)
+	cmd.Dir = dir
+	cmd.Env = append(slices.Clip(env), "PATH="+strings.Join(append(path, os.Getenv("PATH")), ":"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.WaitDelay = time.Second
 
 	output, err := cmd.CombinedOutput()
 	if err != nil && cmd.Process != nil {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // The copy may still be running.
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // A copy of a member may still be running.
 	}
 	if err != nil {
-		c.t.Fatalf("the commands failed for %s: %v\n%s", m.Name, err, output)
+		return "", fmt.Errorf("%s\nfailed: %w\n%s", script, err, output)
 	}
+	return strings.TrimSpace(string(output)), nil
+}
 
-	result := candidate{snapshot: filepath.Join(cmd.Dir, "backup.db")}
-	lines := strings.Split(strings.TrimSpace(string(output)), "\n")
+// snapshotCopy runs the documented commands that save a snapshot of a copy of the stopped member m.
+func (c *testCluster) snapshotCopy(m *cluster.Member, env ...string) candidate {
+	c.t.Helper()
+	dir := c.t.TempDir()
+	script := c.documented("Recover from a lost quorum", 1)[0]
+	output, err := c.shell(dir, script, append(slices.Clip(env), "DATA_DIR="+m.DataDir())...)
+	c.check(err)
+
+	result := candidate{snapshot: filepath.Join(dir, "backup.db")}
+	lines := strings.Split(output, "\n")
 	c.check(json.Unmarshal([]byte(lines[len(lines)-1]), &result))
 	return result
+}
+
+// restoreAsDocumented restores the snapshot at all members, which must be stopped, and waits for a healthy cluster.
+func (c *testCluster) restoreAsDocumented(snapshot string, env ...string) {
+	c.t.Helper()
+	steps := c.documented("Restore the cluster", 2)
+	members, _ := c.Bootstrap()
+	env = append(slices.Clip(env), "CLUSTER="+members, "NEW_TOKEN=restored", "ENDPOINTS="+strings.Join(c.Endpoints(), ","))
+
+	for _, m := range c.Members() {
+		dir := c.t.TempDir()
+		c.check(os.Link(snapshot, filepath.Join(dir, "backup.db")))
+		c.check(os.MkdirAll(m.DataDir(), 0o700))
+		own := []string{"NAME=" + m.Name, "PEER_URL=" + m.PeerURL, "DATA_DIR=" + m.DataDir()}
+		c.check(errorOf(c.shell(dir, steps[0], slices.Concat(env, own)...)))
+	}
+	for _, m := range c.Members() {
+		c.check(m.Start())
+	}
+
+	dir := c.t.TempDir()
+	poll.NoError(c.t, "a healthy cluster", func() error { return errorOf(c.shell(dir, steps[1], env...)) })
+}
+
+// logIn makes the cluster's later clients act as user.
+func (c *testCluster) logIn(user, password string) error {
+	c.SetAuthToken("")
+	login, err := c.client().Authenticate(c.ctx, user, password)
+	if err != nil {
+		return err
+	}
+	c.SetAuthToken(login.Token)
+	return nil
 }
 
 // verifyRestored restores a snapshot in a new cluster, and checks that for the acknowledged writes.
@@ -268,16 +342,57 @@ func verifyRestored(t *testing.T, snapshot string, acknowledged *ledger.Ledger) 
 	return c.verifyAlone(m, acknowledged, m.Binary())
 }
 
-func TestDocumentedSnapshotOfSurvivingLeaderHasAllAcknowledgedWrites(t *testing.T) {
+// Early answers make this the hardest case, because only the survivor's log has the last acknowledged writes.
+func TestDocumentedRecoveryFromRestartedSurvivorKeepsWritesAndPasswords(t *testing.T) {
 	t.Parallel()
-	c, leader, acknowledged := loseMajority(t, size, earlyAnswersFlag)
-	leader.Kill()
+	const cheapPasswords = "--bcrypt-cost=4"
+	c := startDoomed(t, cluster.Config{Size: size, TLS: true, Args: []string{earlyAnswersFlag, cheapPasswords}})
 
-	chosen := c.snapshotCopy(leader)
+	cli := c.client()
+	c.check(errorOf(cli.UserAdd(c.ctx, "root", "secret")))
+	c.check(errorOf(cli.UserGrantRole(c.ctx, "root", "root")))
+	c.check(errorOf(cli.AuthEnable(c.ctx)))
+	c.check(c.logIn("root", "secret"))
+
+	survivor, acknowledged := c.killMajority()
+	for _, m := range c.Members() {
+		if m != survivor {
+			c.check(os.RemoveAll(m.DataDir()))
+		}
+	}
+
+	const started = "starting etcd server"
+	survivor.Kill()
+	c.check(survivor.Start())
+	c.await("the survivor's restart", func(context.Context) bool { return c.countInLog(survivor, started) > 1 })
+
+	// The shortcut fails, and must lead to the page.
+	dir := t.TempDir()
+	c.expectNoBackup(c.backupCommand("--survivor", "--user=root:secret", "--command-timeout=1s", dir), dir, backupPage)
+	survivor.Kill()
+
+	// The page has the reader export these. The member's own settings must not reach its copy either.
+	env := []string{"ETCDCTL_USER=root:secret"}
+	for _, flag := range []string{"cacert", "cert", "key"} {
+		env = append(env, "ETCDCTL_"+strings.ToUpper(flag)+"="+c.Flags()[flag])
+	}
+	chosen := c.snapshotCopy(survivor, append(slices.Clip(env), "ETCD_DATA_DIR="+survivor.DataDir())...)
 	if chosen.Kept == 0 {
 		t.Error("the copy reports no writes after its commit index")
 	}
-	c.check(verifyRestored(t, chosen.snapshot, acknowledged))
+
+	c.net.Set(netns.Shape{})
+	c.SetArgs([]string{cheapPasswords})
+	c.restoreAsDocumented(chosen.snapshot, env...)
+
+	if c.logIn("root", "wrong") == nil {
+		t.Error("the restored cluster accepts a wrong password")
+	}
+	c.check(c.logIn("root", "secret"))
+	for _, m := range c.Members() {
+		c.check(acknowledged.Verify(c.ctx, c.client(m)))
+	}
+	c.check(errorOf(c.client().Put(c.ctx, "key", "after the recovery")))
 }
 
 // deposeWithLongLog starts a cluster, and isolates its leader, which appends many puts of "key" that are never

@@ -28,7 +28,7 @@ const (
 	damagedKey  = "account"
 	intactValue = "balance=1000"
 
-	dataCheckPage = "../../../docs/operators/data-check.md"
+	backupPage = "../../../docs/operators/backup.md"
 )
 
 func startChecked(t *testing.T, args ...string) *testCluster {
@@ -185,18 +185,24 @@ func TestDamagedMemberThatStaysFitDrainsWhileMajorityServes(t *testing.T) {
 	c.write(1, victim)
 }
 
-// runbook returns the commands of the procedure in the documentation.
+// runbook returns the commands of the documented procedures that compare the data and then replace a member.
 func runbook(t *testing.T) (commands []string) {
-	page, err := os.ReadFile(dataCheckPage)
+	page, err := os.ReadFile(backupPage)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(page), "\n## When a member is named\n")
-	section, _, _ = strings.Cut(section, "\n## ")
 
-	for line := range strings.Lines(section) {
-		if command, ok := strings.CutPrefix(line, "       "); ok {
-			commands = append(commands, strings.TrimSpace(command))
+	for _, heading := range []string{"Compare the members' data", "Replace a member"} {
+		_, section, found := strings.Cut(string(page), "\n## "+heading+"\n")
+		if !found {
+			t.Fatalf("%s has no section %q", backupPage, heading)
+		}
+		section, _, _ = strings.Cut(section, "\n#")
+
+		for line := range strings.Lines(section) {
+			if command, ok := strings.CutPrefix(line, "       "); ok {
+				commands = append(commands, strings.TrimSpace(command))
+			}
 		}
 	}
 	return commands

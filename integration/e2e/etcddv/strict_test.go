@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
-// This follows the procedures in docs/operators/audit.md. In the end, stock etcd replays logs that contain
+// This follows the procedures in docs/design/integrity.md. In the end, stock etcd replays logs that contain
 // receipts.
 func TestClusterEntersAndLeavesStrictModeOneMemberAtATime(t *testing.T) {
 	t.Parallel()

@@ -25,7 +25,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): cut off. Check that the other members run, and check the network between this member and them.'
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): cut off. Check that the other members run, and check the network between this member and them. Do not restart this member: without a quorum, it would answer no client. If a majority can never return, follow the runbook to recover from the lost quorum.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#cut-off
           summary: 'A member is not healthy: cut off.'
       - alert: raftdvMemberDefragmenting

@@ -64,7 +64,7 @@ var everything = scope{
 	{
 		name:  "simulated",
 		steps: []string{"storm", "nominees", "loss", "distance", "far-voter", "placement"},
-		pages: map[string][]string{performancePage: {"storm", "rounds"}, electionsPage: {"loss"}},
+		pages: map[string][]string{benchmarksPage: {"storm", "rounds"}, electionsPage: {"loss"}},
 		plots: map[string]string{
 			roundsPlot:    "storm",
 			lossPlot:      "loss",

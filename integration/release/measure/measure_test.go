@@ -75,8 +75,12 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 		if err := everything.publish(testCommit); err != nil {
 			t.Fatal(err)
 		}
-		if got := read(t, "README.md") + read(t, performancePage) + read(t, electionsPage) + read(t, libraryPage); got != want {
-			t.Errorf("the pages differ from testdata/pages.golden:\n%s", got)
+		var got strings.Builder
+		for _, page := range []string{"README.md", performancePage, benchmarksPage, electionsPage, libraryPage} {
+			got.WriteString(read(t, page))
+		}
+		if got.String() != want {
+			t.Errorf("the pages differ from testdata/pages.golden:\n%s", &got)
 		}
 	}
 

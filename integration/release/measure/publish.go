@@ -17,6 +17,7 @@ const (
 	endMarker    = "<!-- /measure -->"
 
 	performancePage = "docs/operators/performance.md"
+	benchmarksPage  = "docs/research/benchmarks.md"
 	electionsPage   = "docs/research/elections.md"
 	libraryPage     = "docs/library/README.md"
 

@@ -117,24 +117,18 @@ func (c comparison) Sync() (string, error) {
 // Missed reports whether the benchmark would have failed with --assert.
 func (c comparison) Missed() bool { return clusterbench.Check(c.Result) != nil }
 
-// relativeCost holds a metric of tuned etcd and of etcd-dv, as multiples of stock etcd's.
-type relativeCost struct{ Tuned, DV float64 }
-
-// RelativeCost combines a row of the steps cost and cost-tuned. Their absolute figures are not comparable, because
-// the speed of a machine drifts, but each step has a paired ratio to the same etcd-dv.
-func (r results) RelativeCost(row, metric string) (relativeCost, error) {
-	stock, stockErr := r.Find("cost", row)
-	tuned, tunedErr := r.Find("cost-tuned", row)
-	if err := errors.Join(stockErr, tunedErr); err != nil {
-		return relativeCost{}, err
+// RelativeCost returns a metric of etcd-dv in a row of the step cost, as a multiple of stock etcd's.
+func (r results) RelativeCost(row, metric string) (float64, error) {
+	c, err := r.Find("cost", row)
+	if err != nil {
+		return 0, err
 	}
 
-	dvToStock := stock.Ratio[metric].Median
-	dvToTuned := tuned.Ratio[metric].Median
-	if dvToStock == 0 || dvToTuned == 0 {
-		return relativeCost{}, fmt.Errorf("%s has no ratio of %s", row, metric)
+	ratio := c.Ratio[metric].Median
+	if ratio == 0 {
+		return 0, fmt.Errorf("%s has no ratio of %s", row, metric)
 	}
-	return relativeCost{Tuned: dvToStock / dvToTuned, DV: dvToStock}, nil
+	return ratio, nil
 }
 
 // elections summarizes simulated trials.

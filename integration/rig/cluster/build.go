@@ -47,6 +47,8 @@ var (
 	Etcd = Program{Name: "etcd", Package: "go.etcd.io/etcd/server/v3"}
 	// Etcdctl is etcd's command-line client.
 	Etcdctl = Program{Name: "etcdctl", Package: "go.etcd.io/etcd/etcdctl/v3"}
+	// Etcdutl is etcd's tool for data directories.
+	Etcdutl = Program{Name: "etcdutl", Package: "go.etcd.io/etcd/etcdutl/v3"}
 	// Tool is the raftdv tool.
 	Tool = Program{Name: "raftdv", Package: "github.com/raftdv/dv/cmd/raftdv"}
 	// Lab is the raftdv-lab tool.
@@ -148,7 +150,7 @@ func compile(ctx context.Context, p Program, root, path string) error {
 	switch {
 	case p.Package == Etcd.Package:
 		module = filepath.Join(root, stockModule)
-	case strings.HasPrefix(p.Package, labModule+"/") || p.Package == Etcdctl.Package:
+	case strings.HasPrefix(p.Package, labModule+"/") || p.Package == Etcdctl.Package || p.Package == Etcdutl.Package:
 		module = filepath.Join(root, "integration")
 	}
 	_, err := toolchain.Go(ctx, module, append(args, p.Package)...)

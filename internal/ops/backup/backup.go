@@ -98,7 +98,7 @@ func (j *job) pass(m *survey.Member, reason error) {
 	j.passed = append(j.passed, fmt.Errorf("%s: %w", m.Label(), reason))
 }
 
-const copyAdvice = "compare copies of the survivors as docs/operators/recovery.md says"
+const copyAdvice = "compare copies of the survivors as docs/operators/backup.md says"
 
 // advice says what to do when all candidates have failed.
 func (j *job) advice() string {

@@ -7,5 +7,5 @@
 // effect (features.go).
 //
 // A member or a link counts toward a quorum only if there is evidence that it works, and a problem has ended
-// only if there is evidence of that (refute.go). See docs/operators/health.md.
+// only if there is evidence of that (refute.go). See docs/design/health.md.
 package survey
