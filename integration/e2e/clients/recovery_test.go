@@ -31,8 +31,6 @@ const (
 	earlyAnswersFlag = "--dv-early-answers=on"
 	// abandonAfter is when the clients of these tests give up a write that can no longer be committed.
 	abandonAfter = 2 * time.Second
-	// doomedRoundTrip is the round-trip time between the members of startDoomed.
-	doomedRoundTrip = 200 * time.Millisecond
 	// backupPage has the procedures that these tests follow.
 	backupPage = "docs/operators/backup.md"
 )
@@ -44,33 +42,21 @@ func (c *testCluster) build(p cluster.Program) string {
 	return path
 }
 
-// startDoomed starts a cluster for killMajority.
-func startDoomed(t *testing.T, cfg cluster.Config) *testCluster {
-	t.Helper()
-
-	// The followers must not elect another leader, whose writes the old one could not have.
-	cfg.Args = append([]string{"--dv-elections=off", "--election-timeout=5000"}, cfg.Args...)
-	return startEmulatedWith(t, doomedRoundTrip, cfg)
-}
-
-// loseMajority starts a cluster, and calls killMajority.
+// loseMajority starts a cluster, and cuts the links to its leader while a follower's client writes. The follower
+// commits the last writes early, and the leader never learns that they are committed. The followers are then killed.
 func loseMajority(t *testing.T, voters int, flags ...string) (c *testCluster, leader *cluster.Member, acknowledged *ledger.Ledger) {
 	t.Helper()
-	c = startDoomed(t, cluster.Config{Size: voters, Args: flags})
-	leader, acknowledged = c.killMajority()
-	return c, leader, acknowledged
-}
+	const roundTrip = 200 * time.Millisecond
 
-// killMajority cuts the links to the leader while a follower's client writes. The follower commits the last writes
-// early, and the leader never learns that they are committed. The followers are then killed.
-func (c *testCluster) killMajority() (leader *cluster.Member, acknowledged *ledger.Ledger) {
-	c.t.Helper()
+	// The followers must not elect another leader, whose writes the old one could not have.
+	args := append([]string{"--dv-elections=off", "--election-timeout=5000"}, flags...)
+	c = startEmulatedWith(t, roundTrip, cluster.Config{Size: voters, Args: args})
 	leader, followers := c.roles()
 	atFollower := c.client(followers[0])
 	acknowledged = ledger.New("ledger/")
 
 	var writes sync.WaitGroup
-	ticker := time.NewTicker(doomedRoundTrip / 10)
+	ticker := time.NewTicker(roundTrip / 10)
 	defer ticker.Stop()
 	for i := 0; acknowledged.Writes() < 50; i++ {
 		<-ticker.C
@@ -83,14 +69,14 @@ func (c *testCluster) killMajority() (leader *cluster.Member, acknowledged *ledg
 	}
 
 	to := slices.Index(c.Members(), leader)
-	inbound := slices.DeleteFunc(netns.Around(to, len(c.Members())), func(l netns.Link) bool { return l.To != to })
+	inbound := slices.DeleteFunc(netns.Around(to, voters), func(l netns.Link) bool { return l.To != to })
 	c.net.Set(netns.Shape{Loss: 100}, inbound...)
 	writes.Wait()
 
 	for _, m := range followers {
 		m.Kill()
 	}
-	return leader, acknowledged
+	return c, leader, acknowledged
 }
 
 // verifyAlone starts m with the given binary and arguments, checks it for the acknowledged writes, and stops it.
@@ -139,9 +125,9 @@ func TestSurvivingLeaderHasAllAcknowledgedWrites(t *testing.T) {
 	}
 }
 
-func TestSnapshotFailsInsteadOfOmittingEarlyAnswers(t *testing.T) {
+func TestOnlyDocumentedCopyOfSurvivingLeaderSavesEarlyAnswers(t *testing.T) {
 	t.Parallel()
-	c, leader, _ := loseMajority(t, size, earlyAnswersFlag)
+	c, leader, acknowledged := loseMajority(t, size, earlyAnswersFlag)
 
 	_, err := fault.SaveSnapshot(c.ctx, c.Cluster, leader)
 	if err == nil || !strings.Contains(err.Error(), "could lack acknowledged writes") {
@@ -150,6 +136,13 @@ func TestSnapshotFailsInsteadOfOmittingEarlyAnswers(t *testing.T) {
 
 	dir := t.TempDir()
 	c.expectNoBackup(c.backupCommand("--survivor", dir), dir, "runs with "+earlyAnswersFlag)
+
+	leader.Kill()
+	chosen := c.snapshotCopy(leader)
+	if chosen.Kept == 0 {
+		t.Error("the copy reports no writes after its commit index")
+	}
+	c.check(verifyRestored(t, chosen.snapshot, acknowledged))
 }
 
 func TestForcedLeaderKeepsWritesThatFollowerHasAnsweredEarly(t *testing.T) {
@@ -342,27 +335,31 @@ func verifyRestored(t *testing.T, snapshot string, acknowledged *ledger.Ledger) 
 	return c.verifyAlone(m, acknowledged, m.Binary())
 }
 
-// Early answers make this the hardest case, because only the survivor's log has the last acknowledged writes.
 func TestDocumentedRecoveryFromRestartedSurvivorKeepsWritesAndPasswords(t *testing.T) {
 	t.Parallel()
-	const cheapPasswords = "--bcrypt-cost=4"
-	c := startDoomed(t, cluster.Config{Size: size, TLS: true, Args: []string{earlyAnswersFlag, cheapPasswords}})
+	c := start(t, cluster.Config{Size: size, TLS: true, Args: []string{"--bcrypt-cost=4"}})
+	survivor, followers := c.roles()
 
-	cli := c.client()
+	cli := c.client(survivor)
 	c.check(errorOf(cli.UserAdd(c.ctx, "root", "secret")))
 	c.check(errorOf(cli.UserGrantRole(c.ctx, "root", "root")))
 	c.check(errorOf(cli.AuthEnable(c.ctx)))
 	c.check(c.logIn("root", "secret"))
 
-	survivor, acknowledged := c.killMajority()
-	for _, m := range c.Members() {
-		if m != survivor {
-			c.check(os.RemoveAll(m.DataDir()))
-		}
+	asRoot := c.client(survivor)
+	acknowledged := ledger.New("ledger/")
+	for i := range 20 {
+		c.check(errorOf(acknowledged.Put(c.ctx, asRoot, fmt.Sprint(acknowledged.Prefix(), i), 1)))
+	}
+
+	// The survivor is killed first, so that its database is likely to lack the last writes.
+	survivor.Kill()
+	for _, m := range followers {
+		m.Kill()
+		c.check(os.RemoveAll(m.DataDir()))
 	}
 
 	const started = "starting etcd server"
-	survivor.Kill()
 	c.check(survivor.Start())
 	c.await("the survivor's restart", func(context.Context) bool { return c.countInLog(survivor, started) > 1 })
 
@@ -377,12 +374,6 @@ func TestDocumentedRecoveryFromRestartedSurvivorKeepsWritesAndPasswords(t *testi
 		env = append(env, "ETCDCTL_"+strings.ToUpper(flag)+"="+c.Flags()[flag])
 	}
 	chosen := c.snapshotCopy(survivor, append(slices.Clip(env), "ETCD_DATA_DIR="+survivor.DataDir())...)
-	if chosen.Kept == 0 {
-		t.Error("the copy reports no writes after its commit index")
-	}
-
-	c.net.Set(netns.Shape{})
-	c.SetArgs([]string{cheapPasswords})
 	c.restoreAsDocumented(chosen.snapshot, env...)
 
 	if c.logIn("root", "wrong") == nil {

@@ -158,7 +158,7 @@ func TestIncompleteResultsAreNotPublished(t *testing.T) {
 		"no row":      {step: "cost", old: "puts-1m", new: "other"},
 		"no metric":   {step: "quiet-tuned", old: "changes", new: "other"},
 		"no ratio":    {step: "quorum-reads", old: "read_p50_ms", new: "other"},
-		"no divisor":  {step: "cost-tuned", old: `"ratio"`, new: `"other"`},
+		"no ratios":   {step: "cost", old: `"ratio"`, new: `"other"`},
 		"no CPU time": {step: "raft", old: "cpu_us", new: "other"},
 		"no give-ups": {step: "loss", old: "gave_up", new: "other"},
 		"no election": {step: "loss", old: "rounds", new: "other"},
