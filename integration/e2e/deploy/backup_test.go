@@ -33,7 +33,8 @@ spec:
 // checkBackupTimer enables the timer on a host of installUnit, and restores what its service writes.
 func checkBackupTimer(t *testing.T, h *hosts.Host, keys ...string) {
 	t.Helper()
-	h.WriteFile(t, "/etc/systemd/system/raftdv-backup.timer.d/soon.conf", "[Timer]\nOnActiveSec=1ms\nAccuracySec=1ms\nRandomizedDelaySec=0\n")
+	const soon = "[Timer]\nOnActiveSec=1ms\nAccuracySec=1ms\nRandomizedDelaySec=0\n"
+	h.WriteFile(t, "/etc/systemd/system/raftdv-backup.timer.d/soon.conf", soon)
 	h.Run(t, "systemctl daemon-reload")
 	h.Run(t, documented(t, backupPage, "systemctl enable"))
 	h.Await(t, "journalctl --unit=raftdv-backup --grep='saved /var/lib/raftdv-backup/'")

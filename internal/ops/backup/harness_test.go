@@ -109,7 +109,8 @@ func (m *fakeMember) Status(context.Context, *pb.StatusRequest) (*pb.StatusRespo
 func (m *fakeMember) MemberList(context.Context, *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	list := &pb.MemberListResponse{Header: m.header()}
 	for _, p := range m.c.members {
-		list.Members = append(list.Members, &pb.Member{ID: p.id, Name: fmt.Sprint("m", p.id), ClientURLs: []string{cmp.Or(p.advertised, p.url)}})
+		urls := []string{cmp.Or(p.advertised, p.url)}
+		list.Members = append(list.Members, &pb.Member{ID: p.id, Name: fmt.Sprint("m", p.id), ClientURLs: urls})
 	}
 	return list, nil
 }
