@@ -19,7 +19,7 @@ const messagesPage = root + "/docs/operators/messages.md"
 
 var messageDirs = []string{
 	"raftdv", "fabric", "cmd", "internal/network", "internal/transport", "internal/base/durable",
-	"internal/etcd/compat", "internal/etcd/datacheck", "internal/etcd/redirect",
+	"internal/etcd/compat", "internal/etcd/datacheck", "internal/etcd/redirect", "internal/etcd/twin",
 	"internal/ops/adminclient", "internal/ops/doctor",
 }
 
