@@ -49,7 +49,7 @@ Without a quorum the command fails, unless you pass --survivor.`,
 	f := cmd.Flags()
 	adminclient.AddFlags(f, &cfg, "client URLs of one or more members; the others are discovered")
 	adminclient.AddFormatFlags(cmd, &asJSON, "print the result as JSON")
-	f.IntVar(&opts.Keep, "keep", 0, "after a success, keep only the latest `N` backups of this cluster in the directory")
+	f.IntVar(&opts.Keep, "keep", 0, "keep only the latest `N` backups of this cluster in the directory; 0 keeps all")
 	f.BoolVar(&opts.Survivor, "survivor", false,
 		"after a lost quorum, save the running member that lacks the fewest writes")
 	return cmd

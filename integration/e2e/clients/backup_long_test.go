@@ -6,11 +6,13 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -75,6 +77,52 @@ func TestBackupsHaveAllEarlierWritesDespiteFaultyMembers(t *testing.T) {
 	if interrupted == 0 {
 		t.Error("no sender has died before the end of its snapshot")
 	}
+}
+
+// BenchmarkBackup saves a database of 1 GB with raftdv and etcdctl in turn, and reports the ratio of their times.
+func BenchmarkBackup(b *testing.B) {
+	check := func(err error) {
+		b.Helper()
+		if err != nil {
+			b.Fatal(err)
+		}
+	}
+	build := func(p cluster.Program) string {
+		path, err := cluster.Build(b.Context(), p)
+		check(err)
+		return path
+	}
+
+	c, err := cluster.New(b.Context(), cluster.Config{Binary: build(cluster.EtcdDV), Size: 1, TLS: true})
+	check(err)
+	defer c.Close()
+	cli, err := c.Client()
+	check(err)
+	defer cli.Close()
+	for i := range 1000 {
+		check(errorOf(cli.Put(b.Context(), fmt.Sprint(i), strings.Repeat("x", 1e6))))
+	}
+
+	file := filepath.Join(b.TempDir(), "backup.db")
+	save := func(program string, args ...string) (seconds float64) {
+		cmd := exec.CommandContext(b.Context(), program, append(args, file)...)
+		cmd.Env = environmentOf(c)
+		began := time.Now()
+		check(cmd.Run())
+		seconds = time.Since(began).Seconds()
+
+		b.Logf("%s: %.2f s, at most %d KiB", filepath.Base(program), seconds, cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)
+		check(os.Remove(file))
+		return seconds
+	}
+
+	tool, etcdctl := build(cluster.Tool), build(cluster.Etcdctl)
+	var own, stock float64
+	for b.Loop() {
+		own += save(tool, "backup")
+		stock += save(etcdctl, "snapshot", "save")
+	}
+	b.ReportMetric(own/stock, "time/etcdctl")
 }
 
 func sequenceKey(n int64) string { return fmt.Sprintf("sequence/%09d", n) }

@@ -19,10 +19,16 @@ import (
 func (c *testCluster) backupCommand(args ...string) *exec.Cmd {
 	args = append([]string{"backup", "--json", "--command-timeout=1m"}, args...)
 	cmd := exec.CommandContext(c.t.Context(), c.build(cluster.Tool), args...)
-	for flag, value := range c.Flags() {
-		cmd.Env = append(cmd.Env, "ETCDCTL_"+strings.ToUpper(flag)+"="+value)
-	}
+	cmd.Env = environmentOf(c.Cluster)
 	return cmd
+}
+
+// environmentOf returns the variables that connect etcdctl and raftdv to a cluster.
+func environmentOf(c *cluster.Cluster) (variables []string) {
+	for flag, value := range c.Flags() {
+		variables = append(variables, "ETCDCTL_"+strings.ToUpper(flag)+"="+value)
+	}
+	return variables
 }
 
 // runBackup returns the result of a command of backupCommand, or an error with its messages.

@@ -86,7 +86,7 @@ func (j *job) downloadFromAny(ctx context.Context, dest *destination) (*Result, 
 
 	for _, m := range candidates {
 		result, err := j.download(ctx, m, dest)
-		if err == nil || errors.Is(err, errDestination) || errors.Is(err, adminclient.ErrLogin) || ctx.Err() != nil {
+		if err == nil || wouldRecur(err) || ctx.Err() != nil {
 			return result, err
 		}
 		j.pass(m, err)
@@ -94,11 +94,16 @@ func (j *job) downloadFromAny(ctx context.Context, dest *destination) (*Result, 
 	return nil, fmt.Errorf("no member has given a backup:\n%w\n%s", errors.Join(j.passed...), j.advice())
 }
 
+// wouldRecur reports whether the next member would fail with err too.
+func wouldRecur(err error) bool {
+	return errors.Is(err, errDestination) || errors.Is(err, adminclient.ErrLogin) || errors.Is(err, errNotRoot)
+}
+
 func (j *job) pass(m *survey.Member, reason error) {
 	j.passed = append(j.passed, fmt.Errorf("%s: %w", m.Label(), reason))
 }
 
-const copyAdvice = "compare copies of the survivors as docs/operators/backup.md says"
+const copyAdvice = "start copies of the survivors, as in docs/operators/backup.md#recover-from-a-lost-quorum"
 
 // advice says what to do when all candidates have failed.
 func (j *job) advice() string {

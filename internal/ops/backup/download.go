@@ -32,7 +32,10 @@ const (
 	rereadInterval = 50 * time.Millisecond
 )
 
-var errNoQuorum = errors.New("no quorum has confirmed that it is current")
+var (
+	errNoQuorum = errors.New("no quorum has confirmed that it is current")
+	errNotRoot  = errors.New("pass a --user with the role root")
+)
 
 // download replaces the content of dest with a verified snapshot from the endpoint of m.
 func (j *job) download(ctx context.Context, m *survey.Member, dest *destination) (*Result, error) {
@@ -111,7 +114,7 @@ func plain(err error) error {
 	case err == nil || !ok:
 		return err
 	case s.Code() == codes.PermissionDenied, errors.Is(rpctypes.Error(err), rpctypes.ErrUserEmpty):
-		return fmt.Errorf("%s: pass a --user with the role root", s.Message())
+		return fmt.Errorf("%s: %w", s.Message(), errNotRoot)
 	}
 	return errors.New(s.Message())
 }

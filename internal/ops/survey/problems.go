@@ -174,6 +174,7 @@ func (a *Assessment) reportSilence() {
 		Title:    "no member answers",
 		Advice: "Check the endpoints and credentials, and that the members run. A member that has started " +
 			"without a quorum does not answer until a majority of the voters runs: start the others too. " +
+			"If they are lost for good, keep its data, and follow the runbook. " +
 			"If a majority runs, pass the client URLs of all members, and read their logs.",
 		Runbook: status.RunbookURL + "#lost-quorum",
 		scope:   scope{silence: true},
