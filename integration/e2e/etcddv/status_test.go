@@ -14,20 +14,23 @@ import (
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
-// awaitStatus runs "raftdv status" at a member until it has the exit code, and its standard output matches the pattern.
-func (c *testCluster) awaitStatus(m *cluster.Member, wantCode int, pattern string, flags ...string) {
-	c.t.Helper()
-	args := []string{"status"}
+// toolAt returns a command of raftdv whose only endpoint is m.
+func (c *testCluster) toolAt(m *cluster.Member, args ...string) *exec.Cmd {
 	for name, value := range c.Flags() {
 		if name == "endpoints" {
 			value = m.ClientURL
 		}
 		args = append(args, "--"+name+"="+value)
 	}
+	return exec.CommandContext(c.t.Context(), binary(c.t, cluster.Tool), args...)
+}
 
-	tool := binary(c.t, cluster.Tool)
+// awaitStatus runs "raftdv status" at a member until it has the exit code, and its standard output matches the pattern.
+func (c *testCluster) awaitStatus(m *cluster.Member, wantCode int, pattern string, flags ...string) {
+	c.t.Helper()
 	poll.NoError(c.t, fmt.Sprintf("the status at %s matches %q", m.Name, pattern), func() error {
-		cmd := exec.CommandContext(c.t.Context(), tool, append(args, flags...)...)
+		cmd := c.toolAt(m, "status")
+		cmd.Args = append(cmd.Args, flags...)
 		output, err := cmd.Output()
 		if cmd.ProcessState.ExitCode() != wantCode || !regexp.MustCompile("(?s)"+pattern).Match(output) {
 			return fmt.Errorf("it returns %v:\n%s", err, output)
@@ -50,6 +53,15 @@ func TestMemberThatHasLostItsDiskAndFoundedClusterIsReported(t *testing.T) {
 	finding := twin.Name + " has founded an empty cluster of its own.*Stop the member"
 	c.awaitStatus(twin, 3, finding)
 	c.awaitStatus(peer, 3, finding)
+
+	patient := "--command-timeout=" + poll.Timeout.String()
+	output, err := c.toolAt(twin, "backup", patient, t.TempDir()).CombinedOutput()
+	if err == nil || !regexp.MustCompile(finding).Match(output) {
+		t.Errorf("a backup of the twin returned %v:\n%s", err, output)
+	}
+	if output, err := c.toolAt(peer, "backup", patient, t.TempDir()).CombinedOutput(); err != nil {
+		t.Errorf("a backup of the former cluster returned %v:\n%s", err, output)
+	}
 
 	// A restore makes the cluster an intended one, even if it leaves the record of the founding in place.
 	c.check(backup.RestoreInPlace(twin))
