@@ -67,6 +67,7 @@ type Pacer struct {
 	last      write     // the last write, while its commit is of interest
 	gathering gathering // the zero value unless the last commit has released callers
 	returning bool      // the last gathering has paid
+	settled   bool      // the member has written since it may hold
 }
 
 // A write is a Ready with entries.
@@ -95,6 +96,7 @@ func (p *Pacer) Advanced(now time.Duration, rd Ready) {
 		p.last = write{}
 		p.gathering = gathering{}
 		p.returning = false
+		p.settled = false
 		return
 	}
 
@@ -154,8 +156,10 @@ func (p *Pacer) wrote(now time.Duration, rd Ready) {
 		p.entry = smooth(p.entry, max(rd.Took-p.sync, 0)/time.Duration(rd.Entries))
 	}
 
+	// No caller waits for the commit of that empty entry, but the proposals behind it have waited for an election.
 	p.last = write{index: rd.LastIndex, ended: now}
-	p.last.holding = p.sync >= minSync && p.splits.allows()
+	p.last.holding = p.settled && p.sync >= minSync && p.splits.allows()
+	p.settled = true
 	p.last.awaited = p.last.holding && rd.Bytes <= MaxBytes && p.awaits.allows()
 }
 

@@ -193,6 +193,18 @@ func TestFormerLeaderHoldsNothing(t *testing.T) {
 	}
 }
 
+// Awaiting the empty entry of its term would prolong a failover by a sync.
+func TestNewLeaderHoldsNothingBehindItsFirstWrite(t *testing.T) {
+	var p Pacer
+	for term := range uint64(3) {
+		p.Advanced(0, Ready{})
+		p.Advanced(0, Ready{MayHold: true, Took: ms, Entries: 1, LastIndex: term + 1})
+		if got := p.Next(0, Backlog{Count: 1}, true); got != Append {
+			t.Errorf("in its term number %d, the leader's action is %d, want Append", term+1, got)
+		}
+	}
+}
+
 func TestSuspendedMeasureReturnsWhenItPaysAgain(t *testing.T) {
 	var b backoff
 	tries := func(occasions int, pays bool) (n int) {
