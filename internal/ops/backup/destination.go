@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/ops/dbdiff"
 )
@@ -27,11 +29,19 @@ type destination struct {
 	dir  string
 	name string // of the backup, or empty if it is to be generated
 	keep int
+
+	// The disk works during the download, one sync at a time, so that little remains for the last one.
+	syncs    errgroup.Group
+	unsynced int
 }
+
+// syncAfter is the number of bytes after which a sync begins, unless one is running.
+const syncAfter = 16 << 20
 
 // createDestination creates the temporary file for Options.Path and Options.Keep.
 func createDestination(path string, keep int) (*destination, error) {
 	d := &destination{dir: path, keep: keep}
+	d.syncs.SetLimit(1)
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		d.dir, d.name = filepath.Dir(path), filepath.Base(path)
 		if keep > 0 {
@@ -64,6 +74,9 @@ func writeFailed(err error) error {
 
 func (d *destination) Write(p []byte) (int, error) {
 	n, err := d.file.Write(p)
+	if d.unsynced += n; d.unsynced >= syncAfter && d.syncs.TryGo(d.file.Sync) {
+		d.unsynced = 0
+	}
 	return n, writeFailed(err)
 }
 
@@ -81,6 +94,7 @@ func (d *destination) reset() error {
 func (d *destination) discard() {
 	d.file.Close()
 	_ = os.Remove(d.file.Name())
+	_ = d.syncs.Wait()
 }
 
 // A generated name is namePrefix, followed by the time in nameLayout. The names of a cluster thus sort by time.
@@ -95,7 +109,7 @@ func (d *destination) publish(cluster string, began time.Time) (string, error) {
 		path = filepath.Join(d.dir, namePrefix(cluster)+began.UTC().Format(nameLayout))
 	}
 
-	if err := errors.Join(d.file.Sync(), d.file.Close()); err != nil {
+	if err := errors.Join(d.syncs.Wait(), d.file.Sync(), d.file.Close()); err != nil {
 		return "", writeFailed(err)
 	}
 	if err := os.Rename(d.file.Name(), path); err != nil {
