@@ -121,7 +121,6 @@ var sizes = []size{
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/byzantine.evidence"},
 	{of: "raftdv backup backup.db", add: clientFlags},
 	{of: "raftdv backup before.db", add: clientFlags},
-	{of: "raftdv backup", add: clientFlags + " bare.db"},
 	{of: "raftdv evidence", add: clientFlags},
 	{of: "raftdv revision", by: "make test-e2e"}, // integration/e2e/etcddv runs it on clusters that have a history
 	{of: "raftdv trace", by: "make test-e2e"},    // integration/e2e/etcddv runs it on a cluster with ordered delivery

@@ -196,8 +196,8 @@ func TestKeepRemovesOnlyOldBackupsOfSameCluster(t *testing.T) {
 	nameAt := func(cluster string, years int) string {
 		return namePrefix(cluster) + time.Now().AddDate(years, 0, 0).Format(nameLayout)
 	}
-	kept := []string{"backup.db", "etcd-c1-mine.db", nameAt("c2", -3), nameAt("c1", +2)}
-	for _, name := range append([]string{nameAt("c1", -1), nameAt("c1", +1)}, kept...) {
+	kept := []string{"backup.db", "etcd-c1-mine.db", nameAt("c2", -3), nameAt("c1", -1), nameAt("c1", +1)}
+	for _, name := range append([]string{nameAt("c1", -3), nameAt("c1", -2)}, kept...) {
 		must(t, os.WriteFile(filepath.Join(c.dir, name), bytes.Join(c.members[0].parts, nil), 0o600))
 	}
 

@@ -121,9 +121,9 @@ func (d *destination) publish(cluster string, began time.Time) (string, error) {
 	return path, nil
 }
 
-// prune removes the oldest backups with generated names, and returns an error for each that remains. It keeps the latest
-// one even if the clock has been set back. A cluster that has lost its data must not displace the backups that have it,
-// so prune also keeps those with another cluster's ID, or with a higher revision.
+// prune removes the oldest backups with generated names, and returns an error for each that remains. It looks only at
+// those from before the latest, so two runs cannot remove each other's. A cluster that has lost its data must not
+// displace the backups that have it, so prune also keeps those with another cluster's ID, or with a higher revision.
 func (d *destination) prune(latest *Result) (errs []error) {
 	if d.keep == 0 {
 		return nil
@@ -136,7 +136,7 @@ func (d *destination) prune(latest *Result) (errs []error) {
 	older := slices.DeleteFunc(entries, func(e os.DirEntry) bool {
 		rest, ok := strings.CutPrefix(e.Name(), namePrefix(latest.Cluster))
 		_, err := time.Parse(nameLayout, rest)
-		return !ok || err != nil || e.Name() == filepath.Base(latest.Path)
+		return !ok || err != nil || e.Name() >= filepath.Base(latest.Path)
 	})
 	for _, e := range older[:max(len(older)+1-d.keep, 0)] {
 		if err := removeSuperseded(filepath.Join(d.dir, e.Name()), latest.Revision); err != nil {
