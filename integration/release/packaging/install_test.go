@@ -111,6 +111,9 @@ func TestInstallAndUninstall(t *testing.T) {
 					if strings.HasSuffix(unit, "rdma.conf") {
 						program += "-verbs"
 					}
+					if strings.HasSuffix(unit, "raftdv-backup.service") {
+						program = c.bin + "/raftdv"
+					}
 					checkUnitCommand(t, filepath.Join(dest, unit), program)
 				}
 			}

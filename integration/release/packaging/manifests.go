@@ -18,10 +18,11 @@ type manifest struct {
 	Services map[string]struct{ Environment map[string]string }
 }
 
-// A podSpec is the spec of a pod, or of an object that has a template of pods.
+// A podSpec is the spec of a pod, or of an object that has a template of pods or jobs.
 type podSpec struct {
-	Containers []ProcessSpec
-	Template   *struct{ Spec podSpec }
+	Containers  []ProcessSpec
+	Template    *struct{ Spec podSpec }
+	JobTemplate *manifest `yaml:"jobTemplate"`
 }
 
 // ReadManifest returns the containers in a Kubernetes manifest or a compose file. The map env supplies
@@ -56,6 +57,9 @@ func ReadManifest(file string, env map[string]string) ([]ProcessSpec, error) {
 }
 
 func (m manifest) containers(env map[string]string) []ProcessSpec {
+	if m.Spec.JobTemplate != nil {
+		return m.Spec.JobTemplate.containers(env)
+	}
 	if m.Spec.Template != nil {
 		return m.Spec.Template.Spec.Containers
 	}
