@@ -256,6 +256,7 @@ func TestMemberStopsIfItsLogContradictsTheGroup(t *testing.T) {
 		for range 3 {
 			all[0].add(t, 1)
 		}
+		time.Sleep(time.Second) // The third member may lag, and notices only the loss of what it knows to be committed.
 		for _, c := range all {
 			c.stop()
 		}
