@@ -153,7 +153,7 @@ func TestFaultsOverSSHFindStaleReadsAndKeepOtherData(t *testing.T) {
 
 	// Stock etcd can end a lease early under these faults, so only the run that must fail anyway has leases.
 	w.run(t, 0, jepsenOverSSH+"--scenario=every-fault.yaml --workload=register,append,set,watch,txn", nil)
-	const staleReads = "--nemesis=partition --time-limit=20 --workload=register,lease --concurrency=10n --serializable"
+	const staleReads = "--nemesis=partition --time-limit=20 --workload=register,lease,lock --concurrency=10n --serializable"
 	wantText(t, w.run(t, 1, jepsenOverSSH+staleReads, nil), "stale")
 
 	wantNoFaults(t, n)
