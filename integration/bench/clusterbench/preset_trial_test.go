@@ -18,7 +18,8 @@ func TestInjectedLeaderFaultIsFollowedByObservedElection(t *testing.T) {
 		{System: Stock, Timeline: timeline.Timeline{{Fault: timeline.Kill, Target: timeline.Leader}}},
 		{System: DV, RTT: 2 * time.Millisecond, Timeline: timeline.Timeline{
 			{Fault: timeline.Crash, Target: timeline.Leader},
-			{Fault: timeline.StallDisk, Target: timeline.Nominee, Phase: timeline.AtVictory, For: time.Millisecond},
+			// This fault lasts until the end, because it counts as missed unless it delays a sync.
+			{Fault: timeline.SlowDisk, Target: timeline.Nominee, Phase: timeline.AtVictory, Delay: time.Millisecond},
 		}},
 	} {
 		t.Run(cfg.System, func(t *testing.T) {
