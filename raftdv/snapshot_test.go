@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/teststream"
 )
@@ -72,12 +73,16 @@ func TestSlowReceiverDoesNotDelayStreamToAnotherMember(t *testing.T) {
 		const slow, healthy = 4, 5
 		c := newCluster(t, Config{})
 		c.stream(nil)
-		c.connect = throttled(func(self, peer uint64) int64 {
+		limit := throttled(func(self, peer uint64) int64 {
 			if self == slow || peer == slow {
 				return 200_000
 			}
 			return 0
 		})
+		c.connect = func(m *testMember, n *mesh.Config) {
+			limit(m, n)
+			n.DisableRelays = true // The slow member could relay to the other one until the leader has redialed that.
+		}
 		c.start(5)
 
 		value := strings.Repeat("x", 400_000)
