@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -402,6 +403,13 @@ func TestOperatorOverrulesMajorityThatSharesWrongData(t *testing.T) {
 	c.expectValue(right, damagedKey, intactValue)
 	right.Kill()
 	c.check(right.Restart(t.Context()))
+
+	// A backup has the member's data, whichever endpoint it is given.
+	c.awaitFindings(right, status.DataDiverged)
+	output, err := c.toolAt(wrong[0], "backup", "--json", "--command-timeout="+poll.Timeout.String(), t.TempDir()).Output()
+	if err != nil || !regexp.MustCompile(`"name":\s*"`+right.Name+`"`).Match(output) {
+		t.Errorf("the backup returned %v, want one of %s:\n%s", err, right.Name, output)
+	}
 
 	// The cluster is restored from the member's data.
 	backup, err := fault.SaveSnapshot(t.Context(), c.Cluster, right)

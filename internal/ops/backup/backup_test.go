@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/raftdv/dv/fabric"
@@ -158,6 +159,44 @@ func TestFindingOfPeerRulesMemberOut(t *testing.T) {
 		}
 		if j.damageOf(reporter) != nil || j.cost(reporter) >= j.cost(named) {
 			t.Errorf("the reporter of a member that is %s is not preferred", fault)
+		}
+	}
+}
+
+func TestOverruledDivergenceRulesMajorityOut(t *testing.T) {
+	diverged := []status.DataCheckFault{status.DataDiverged}
+	for _, tt := range []struct {
+		name      string
+		faults    []status.DataCheckFault // of member 1
+		overruled []fabric.MemberID
+		want      []fabric.MemberID
+	}{
+		{name: "not overruled", faults: diverged, want: []fabric.MemberID{2, 3}},
+		{name: "overruled", faults: diverged, overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1}},
+		{name: "no divergence", overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1, 2, 3}},
+		{name: "all have kept a key", faults: diverged, overruled: []fabric.MemberID{1, 2, 3}, want: []fabric.MemberID{2, 3}},
+		{name: "damaged too", faults: append(diverged, status.DataDamaged), overruled: []fabric.MemberID{1}, want: []fabric.MemberID{2, 3}},
+	} {
+		j := &job{client: new(adminclient.Client), cluster: &survey.Assessment{Verdict: survey.Degraded}}
+		for id := fabric.MemberID(1); id <= 3; id++ {
+			check := new(status.DataCheck)
+			for _, fault := range tt.faults {
+				check.Findings = append(check.Findings, status.DataCheckFinding{Member: 1, Fault: fault})
+			}
+			if slices.Contains(tt.overruled, id) {
+				check.Overruled = diverged
+			}
+
+			m := &survey.Member{State: &status.Member{DataCheck: check}, Works: true}
+			m.Member = id
+			m.Status = new(etcdserverpb.StatusResponse)
+			j.cluster.Members = append(j.cluster.Members, m)
+		}
+
+		members, err := j.candidates()
+		must(t, err)
+		if !slices.EqualFunc(members, tt.want, func(m *survey.Member, id fabric.MemberID) bool { return m.Member == id }) {
+			t.Errorf("%s: got %d candidates without %v, want the members %v", tt.name, len(members), j.passed, tt.want)
 		}
 	}
 }

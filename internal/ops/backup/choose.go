@@ -19,11 +19,16 @@ func (j *job) candidates() (members []*survey.Member, err error) {
 		return nil, err
 	}
 
+	right := j.rightMinority()
 	for _, m := range j.cluster.Members {
 		switch damage := j.damageOf(m); {
 		case m.Learner && !j.Survivor: // It serves no linearizable read.
+		case slices.Contains(right, m):
+			members = append(members, m)
 		case damage != nil:
 			j.pass(m, damage)
+		case len(right) > 0:
+			j.pass(m, fmt.Errorf("its data differs from that of %s, whose divergence is overruled", right[0].Label()))
 		case m.Status == nil:
 			j.pass(m, cmp.Or(m.Err, errors.New("it gives no status, as when it has started without a quorum")))
 		default:
@@ -103,6 +108,29 @@ func (j *job) damageOf(m *survey.Member) error {
 		}
 	}
 	return nil
+}
+
+// rightMinority returns the undamaged voters whose divergence is overruled, which declares the majority's data wrong.
+// It returns none if a voter that has not diverged is overruled too, as all are that have kept a recreated key.
+func (j *job) rightMinority() (members []*survey.Member) {
+	for _, m := range j.cluster.Members {
+		if m.Learner || m.State == nil || m.State.DataCheck == nil ||
+			!slices.Contains(m.State.DataCheck.Overruled, status.DataDiverged) {
+			continue
+		}
+
+		if !j.isCalled(m, status.DataDiverged) {
+			return nil
+		}
+		if m.Status != nil && !j.isCalled(m, status.DataDamaged) {
+			members = append(members, m)
+		}
+	}
+	return members
+}
+
+func (j *job) isCalled(m *survey.Member, fault status.DataCheckFault) bool {
+	return slices.ContainsFunc(j.findingsAbout(m), func(f status.DataCheckFinding) bool { return f.Fault == fault })
 }
 
 func (j *job) findingsAbout(m *survey.Member) (findings []status.DataCheckFinding) {
