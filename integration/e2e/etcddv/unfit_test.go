@@ -406,7 +406,7 @@ func TestOperatorOverrulesMajorityThatSharesWrongData(t *testing.T) {
 
 	// A backup has the member's data, whichever endpoint it is given.
 	c.awaitFindings(right, status.DataDiverged)
-	output, err := c.toolAt(wrong[0], "backup", "--json", "--command-timeout="+poll.Timeout.String(), t.TempDir()).Output()
+	output, err := c.toolAt(wrong[0], "backup", "--json", "--command-timeout="+poll.Timeout.String(), t.TempDir()).CombinedOutput()
 	if err != nil || !regexp.MustCompile(`"name":\s*"`+right.Name+`"`).Match(output) {
 		t.Errorf("the backup returned %v, want one of %s:\n%s", err, right.Name, output)
 	}

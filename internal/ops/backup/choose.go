@@ -19,16 +19,11 @@ func (j *job) candidates() (members []*survey.Member, err error) {
 		return nil, err
 	}
 
-	right := j.rightMinority()
 	for _, m := range j.cluster.Members {
 		switch damage := j.damageOf(m); {
 		case m.Learner && !j.Survivor: // It serves no linearizable read.
-		case slices.Contains(right, m):
-			members = append(members, m)
 		case damage != nil:
 			j.pass(m, damage)
-		case len(right) > 0:
-			j.pass(m, fmt.Errorf("its data differs from that of %s, whose divergence is overruled", right[0].Label()))
 		case m.Status == nil:
 			j.pass(m, cmp.Or(m.Err, errors.New("it gives no status, as when it has started without a quorum")))
 		default:
@@ -94,10 +89,18 @@ var corruptAlarm = regexp.MustCompile(`memberID:\s*(\d+)\s+alarm:\s*CORRUPT`)
 
 // damageOf returns an error if any member knows that the data of m is wrong.
 func (j *job) damageOf(m *survey.Member) error {
+	right := j.rightMinority()
+	if slices.Contains(right, m) {
+		return nil
+	}
+
 	for _, f := range j.findingsAbout(m) {
 		if f.Fault != status.DataDisputed {
 			return fmt.Errorf("the data check calls it %s", f.Fault)
 		}
+	}
+	if len(right) > 0 {
+		return fmt.Errorf("its data differs from that of %s, whose divergence is overruled", right[0].Label())
 	}
 
 	for _, reporter := range j.cluster.Members {
