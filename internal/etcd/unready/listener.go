@@ -130,10 +130,12 @@ func (l *listener) awaitWanted(unready context.Context) bool {
 func (l *listener) sort(unready context.Context, c net.Conn) {
 	p := newPeekedConn(unready, c)
 	switch kind := p.classify(l.cfg.Paths); {
+	case chans.IsClosed(l.cfg.Ready) || unready.Err() != nil:
+		// unready ends a moment after Ready, and a request that serve has redirected must not return to it.
 	case kind == plainPage && l.cfg.Plain:
 		l.own <- p.rewind()
 		return
-	case kind == httpOverTLS && l.cfg.TLS != nil && unready.Err() == nil:
+	case kind == httpOverTLS && l.cfg.TLS != nil:
 		if config, err := l.cfg.TLS(); err == nil {
 			config.NextProtos = []string{http1}
 			l.own <- tls.Server(p.rewind(), config)

@@ -13,13 +13,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/test/bufconn"
+	"github.com/raftdv/dv/fabric/memnet"
 )
 
 // A member serves the page /state while it is not ready. Afterwards etcd echoes each request.
 type member struct {
 	t        *testing.T
-	pipes    *bufconn.Listener
+	dial     memnet.DialFunc
 	listener net.Listener
 	tls      *tls.Config // nil without TLS
 
@@ -34,7 +34,11 @@ func runMembers(t *testing.T, wanted bool, test func(*member)) {
 	for name, config := range map[string]*tls.Config{"plain": nil, "TLS": source.TLS} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := &member{t: t, pipes: bufconn.Listen(maxPeeked / 4), tls: config}
+				inner, dial, err := new(memnet.Network).Attach("http://127.0.0.1:2379")
+				if err != nil {
+					t.Fatal(err)
+				}
+				m := &member{t: t, dial: dial, tls: config}
 				m.ready = make(chan struct{})
 				m.stopping = make(chan struct{})
 
@@ -49,7 +53,7 @@ func runMembers(t *testing.T, wanted bool, test func(*member)) {
 				if config != nil {
 					cfg.TLS = func() (*tls.Config, error) { return config.Clone(), nil }
 				}
-				m.listener = Listen(m.pipes, cfg)
+				m.listener = Listen(inner, cfg)
 				defer m.listener.Close()
 				test(m)
 			})
@@ -72,10 +76,14 @@ func (m *member) becomeReady() {
 	}))
 }
 
+func (m *member) connect(ctx context.Context) (net.Conn, error) {
+	return m.dial(ctx, m.listener.Addr().String())
+}
+
 // request returns a channel for the response or the error. The client gives up after an hour.
 func (m *member) request(method, path string, size int, protocols ...string) <-chan string {
 	client := http.Client{Timeout: time.Hour, Transport: &http.Transport{
-		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return m.pipes.DialContext(ctx) },
+		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return m.connect(ctx) },
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true, NextProtos: protocols},
 		DisableKeepAlives: true,
 	}}
@@ -159,8 +167,10 @@ func TestWaitingRequestsEndWhenMemberStops(t *testing.T) {
 
 func TestClientsThatGiveUpDoNotKeepOthersOut(t *testing.T) {
 	runMembers(t, true, func(m *member) {
+		time.Sleep(pollInterval)
 		for range maxWaiting + 1 {
-			c, err := m.pipes.Dial()
+			synctest.Wait() // The network refuses connections while too many wait to be accepted.
+			c, err := m.connect(m.t.Context())
 			if err != nil {
 				m.t.Fatal(err)
 			}
