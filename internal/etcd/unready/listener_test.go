@@ -127,7 +127,7 @@ func TestOnlyPagesAreServedAndOtherRequestsWaitForEtcd(t *testing.T) {
 			"etcd /states 0":       m.request(http.MethodGet, "/states", 0),
 			"etcd /state 5":        m.request(http.MethodPost, "/state", 5),
 			"etcd /v3/kv/put 9000": m.request(http.MethodPost, "/v3/kv/put", 9000),
-			"etcd /large 40000":    m.request(http.MethodPost, "/large", 40000),
+			"etcd /large 1200000":  m.request(http.MethodPost, "/large", 1_200_000),
 			"etcd /grpc 3":         m.request(http.MethodPost, "/grpc", 3, "h2"),
 		}
 		m.expect(m.request(http.MethodGet, "/state?x", 0, "h2", http1), "waiting")
@@ -142,6 +142,15 @@ func TestOnlyPagesAreServedAndOtherRequestsWaitForEtcd(t *testing.T) {
 		for range 3 {
 			m.expect(m.request(http.MethodGet, "/state", 0), "etcd /state 0")
 		}
+	})
+}
+
+// The listener is still waiting for a connection of its own when the member becomes ready.
+func TestFirstRequestAfterReadinessGoesToEtcd(t *testing.T) {
+	runMembers(t, true, func(m *member) {
+		m.expect(m.request(http.MethodGet, "/state", 0), "waiting")
+		m.becomeReady()
+		m.expect(m.request(http.MethodGet, "/state", 0), "etcd /state 0")
 	})
 }
 
