@@ -175,7 +175,8 @@ func TestOverruledDivergenceRulesMajorityOut(t *testing.T) {
 		{name: "overruled", faults: diverged, overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1}},
 		{name: "no divergence", overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1, 2, 3}},
 		{name: "all have kept a key", faults: diverged, overruled: []fabric.MemberID{1, 2, 3}, want: []fabric.MemberID{2, 3}},
-		{name: "damaged too", faults: append(diverged, status.DataDamaged), overruled: []fabric.MemberID{1}, want: []fabric.MemberID{2, 3}},
+		{name: "damaged too", faults: append(diverged, status.DataDamaged), overruled: []fabric.MemberID{1}},
+		{name: "disputed", faults: []status.DataCheckFault{status.DataDisputed}, overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1}},
 	} {
 		j := &job{client: new(adminclient.Client), cluster: &survey.Assessment{Verdict: survey.Degraded}}
 		for id := fabric.MemberID(1); id <= 3; id++ {

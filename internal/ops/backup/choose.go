@@ -90,7 +90,7 @@ var corruptAlarm = regexp.MustCompile(`memberID:\s*(\d+)\s+alarm:\s*CORRUPT`)
 // damageOf returns an error if any member knows that the data of m is wrong.
 func (j *job) damageOf(m *survey.Member) error {
 	right := j.rightMinority()
-	if slices.Contains(right, m) {
+	if slices.Contains(right, m) && !j.isCalled(m, status.DataDamaged) {
 		return nil
 	}
 
@@ -113,7 +113,7 @@ func (j *job) damageOf(m *survey.Member) error {
 	return nil
 }
 
-// rightMinority returns the undamaged voters whose divergence is overruled, which declares the majority's data wrong.
+// rightMinority returns the voters whose divergence is overruled, which declares the others' data wrong.
 // It returns none if a voter that has not diverged is overruled too, as all are that have kept a recreated key.
 func (j *job) rightMinority() (members []*survey.Member) {
 	for _, m := range j.cluster.Members {
@@ -122,12 +122,10 @@ func (j *job) rightMinority() (members []*survey.Member) {
 			continue
 		}
 
-		if !j.isCalled(m, status.DataDiverged) {
+		if !j.isCalled(m, status.DataDiverged) && !j.isCalled(m, status.DataDisputed) {
 			return nil
 		}
-		if m.Status != nil && !j.isCalled(m, status.DataDamaged) {
-			members = append(members, m)
-		}
+		members = append(members, m)
 	}
 	return members
 }
