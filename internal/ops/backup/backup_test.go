@@ -165,6 +165,7 @@ func TestFindingOfPeerRulesMemberOut(t *testing.T) {
 
 func TestOverruledDivergenceRulesMajorityOut(t *testing.T) {
 	diverged := []status.DataCheckFault{status.DataDiverged}
+	disputed := []status.DataCheckFault{status.DataDisputed}
 	for _, tt := range []struct {
 		name      string
 		faults    []status.DataCheckFault // of member 1
@@ -176,7 +177,7 @@ func TestOverruledDivergenceRulesMajorityOut(t *testing.T) {
 		{name: "no divergence", overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1, 2, 3}},
 		{name: "all have kept a key", faults: diverged, overruled: []fabric.MemberID{1, 2, 3}, want: []fabric.MemberID{2, 3}},
 		{name: "damaged too", faults: append(diverged, status.DataDamaged), overruled: []fabric.MemberID{1}},
-		{name: "disputed", faults: []status.DataCheckFault{status.DataDisputed}, overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1}},
+		{name: "disputed", faults: disputed, overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1}},
 	} {
 		j := &job{client: new(adminclient.Client), cluster: &survey.Assessment{Verdict: survey.Degraded}}
 		for id := fabric.MemberID(1); id <= 3; id++ {
