@@ -23,21 +23,21 @@ type Meter struct {
 // NewMeter returns a meter for the directories of the database and the WAL.
 func NewMeter(dataDir, walDir string) *Meter {
 	return &Meter{
-		data: directory{measure: func() usage { return usage{free: freeBytes(dataDir)} }},
+		data: directory{measure: func() usage { return usage{FileSystem: FileSystemOf(dataDir)} }},
 		wal:  directory{measure: func() usage { return measureWAL(walDir) }},
 	}
 }
 
 // A usage describes one directory. The zero value means that nothing is known.
 type usage struct {
-	free     *uint64
+	FileSystem
 	reserved uint64
 }
 
 // measureWAL looks for the next segment under both names that etcd gives it in turn. A crash can leave the other.
 func measureWAL(dir string) usage {
 	reserved := max(allocatedBytes(filepath.Join(dir, "0.tmp")), allocatedBytes(filepath.Join(dir, "1.tmp")))
-	return usage{free: freeBytes(dir), reserved: reserved}
+	return usage{FileSystem: FileSystemOf(dir), reserved: reserved}
 }
 
 // Read returns the present free space. It omits a directory that takes longer than a quarter of a second, and no
@@ -46,8 +46,17 @@ func (m *Meter) Read() *status.Space {
 	data := m.data.begin()
 	wal := m.wal.begin()
 
+	ofData := data.await()
 	ofWAL := wal.await()
-	return &status.Space{DataFree: data.await().free, WALFree: ofWAL.free, WALReserved: ofWAL.reserved}
+	return &status.Space{
+		DataFree:       ofData.Free,
+		WALFree:        ofWAL.Free,
+		WALReserved:    ofWAL.reserved,
+		DataFreeInodes: ofData.FreeInodes,
+		WALFreeInodes:  ofWAL.FreeInodes,
+		DataFileSystem: ofData.ID,
+		WALFileSystem:  ofWAL.ID,
+	}
 }
 
 // A directory runs one measurement at a time, so a disk that hangs holds up a single goroutine.

@@ -18,11 +18,11 @@ func TestHungDiskDelaysOneReadAndHidesOnlyItsDirectory(t *testing.T) {
 		var calls atomic.Uint64
 
 		var m Meter
-		m.wal.measure = func() usage { return usage{free: new(uint64(7))} }
+		m.wal.measure = func() usage { return usage{Free: new(uint64(7))} }
 		m.data.measure = func() usage {
 			n := calls.Add(1)
 			<-resume
-			return usage{free: &n}
+			return usage{Free: &n}
 		}
 
 		for _, want := range []time.Duration{patience, 0, 0} {
@@ -44,10 +44,10 @@ func TestHungDiskDelaysOneReadAndHidesOnlyItsDirectory(t *testing.T) {
 
 func TestSpaceOfMissingDirectoryIsUnknown(t *testing.T) {
 	dir := t.TempDir()
-	if free := freeBytes(filepath.Join(dir, "missing")); free != nil {
+	if free := FileSystemOf(filepath.Join(dir, "missing")).Free; free != nil {
 		t.Errorf("a missing directory has %d bytes free", *free)
 	}
-	if free := freeBytes(dir); runtime.GOOS == "linux" && (free == nil || *free == 0) {
+	if free := FileSystemOf(dir).Free; runtime.GOOS == "linux" && (free == nil || *free == 0) {
 		t.Error("the temporary directory has no free space")
 	}
 }
