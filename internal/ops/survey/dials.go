@@ -74,6 +74,7 @@ func (a *Assessment) reportDials() {
 					"Repair the peer certificates, DNS or the firewall first.",
 				Runbook: status.RunbookURL + "#raftdvnewconnectionsfail",
 				latent:  true,
+				topic:   topicDials,
 				scope:   scope{links: append(idsOf(from), idsOf(failing...)...), reporters: idsOf(from)},
 			})
 		}

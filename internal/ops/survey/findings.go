@@ -62,7 +62,7 @@ func (a *Assessment) auditFindings(s *status.Member) (all []Problem) {
 	}
 
 	for _, r := range s.Audit.Reports {
-		p := Problem{Severity: Warning, Member: r.Member, Detail: r.String(), Time: r.Time}
+		p := Problem{Severity: Warning, Member: r.Member, Detail: r.String(), Time: r.Time, topic: topicAudit}
 		age := a.evidence.Time.Sub(r.Time)
 
 		switch {
@@ -102,7 +102,7 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 
 	for _, f := range dataCheckFindings(s) {
 		if f.Fault != status.DataDamaged || !damageIsShared {
-			p := Problem{Severity: Critical, Detail: f.Summary(), Advice: f.Advice(), Time: f.Since}
+			p := Problem{Severity: Critical, Detail: f.Summary(), Advice: f.Advice(), Time: f.Since, topic: topicData}
 			p.Runbook = dataRunbooks[f.Fault]
 			if m := a.Member(f.Member); m != nil && !m.Running && f.Fault != status.DataDamaged {
 				p.Detail = f.Text
@@ -192,6 +192,7 @@ func (a *Assessment) sharedDamage() *Problem {
 			"If all have it, a new member would copy it: keep the members, and see the runbook.",
 		Runbook: status.DamagedData.Runbook(),
 		Time:    first.Since,
+		topic:   topicData,
 		scope:   scope{reporters: idsOf(damaged...)},
 	}
 }

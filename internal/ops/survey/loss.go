@@ -72,6 +72,8 @@ func lossProblem(x, y *Member) *Problem {
 		Title:    linkName(x, y) + " loses packets",
 		Advice:   status.LossyLink.Advice(),
 		Runbook:  status.LossyLink.Runbook(),
+		topic:    topicLoss,
+		extent:   loss(x, y),
 	}
 
 	switch share := loss(x, y); {

@@ -63,6 +63,11 @@ type Problem struct {
 	unconfirmed bool // evidence is lacking, and there may be no fault
 	latent      bool // the fault does no harm until a member restarts
 	scope       scope
+
+	// topic must be set if the problem can turn into one with another title, or the dashboard calls it resolved then.
+	// extent is the figure in Detail, in any unit in which more is worse. The dashboard remembers the worst.
+	topic  topic
+	extent float64
 }
 
 // Text returns the title and the detail.
@@ -318,6 +323,7 @@ func (a *Assessment) memberProblem(m *Member) *Problem {
 		}
 		p.unconfirmed = m.Cause == Unconfirmed
 		p.scope.cause = m.Cause
+		p.measure(m)
 	case m.Err != nil && !a.nodes:
 		p.Severity = Notice
 		p.Title = m.Label() + " answers only its peers"

@@ -31,7 +31,8 @@ func idsOf(members ...*Member) (ids []fabric.MemberID) {
 }
 
 // Refutes reports whether a problem of an earlier assessment, which a lacks, is known to have ended. Otherwise a
-// could not have shown the problem, for example because its member has died since.
+// could not have shown the problem, for example because its member has died since. The caller must first look for a
+// new problem that [Problem.Continues] it.
 func (a *Assessment) Refutes(p *Problem) bool {
 	if a.Verdict == Unknown || len(a.Problems) == maxProblems {
 		return false

@@ -92,6 +92,8 @@ func diskProblem(m *Member) *Problem {
 			Detail:   lack,
 			Advice:   freeSpace + ". Until then, the member can exit at any write, and may not return after a restart.",
 			Runbook:  status.RunbookURL + "#raftdvdiskfull",
+			topic:    topicDisk,
+			extent:   shortage(m.space().DataFree, m.space().WALFree),
 			scope:    scope{isMeasured: hasSpace},
 		}
 	}
@@ -113,6 +115,8 @@ func diskProblem(m *Member) *Problem {
 		Detail:   "it has " + strings.Join(low, ", and "),
 		Advice:   freeSpace + ".",
 		Runbook:  status.RunbookURL + "#raftdvdiskspacelow",
+		topic:    topicDisk,
+		extent:   shortage(s.DataFree, s.WALFree),
 		scope:    scope{isMeasured: hasSpace},
 	}
 }
@@ -131,6 +135,8 @@ func defragmentationProblem(m *Member) *Problem {
 		Detail:   fmt.Sprintf("the copy of its database takes %s, and %s is free", humanize.Bytes(needed), humanize.Bytes(*free)),
 		Advice:   "Do not defragment the member yet, which would fill its disk. " + freeSpace + ".",
 		Runbook:  status.RunbookURL + "#raftdvdefragmentationwouldnotfit",
+		topic:    topicDisk,
+		extent:   float64(needed - *free),
 		scope:    scope{isMeasured: func(m *Member) bool { return hasSpace(m) && hasStatus(m) && m.lackOfSpace() == "" }},
 	}
 }
@@ -156,6 +162,8 @@ func (a *Assessment) quotaProblem(m *Member) *Problem {
 		Detail:   "it " + m.describeDatabase(),
 		Advice:   shrinkDatabase + " At the quota, writes fail with the alarm NOSPACE.",
 		Runbook:  status.RunbookURL + "#raftdvdatabasenearquota",
+		topic:    topicQuota,
+		extent:   size / quota,
 		scope:    scope{isMeasured: func(m *Member) bool { return m.quota() != 0 }},
 	}
 	if size >= nearlyAtQuota*quota {
@@ -173,11 +181,13 @@ const (
 // explainNoSpace completes the problem of etcd's alarm NOSPACE.
 func (a *Assessment) explainNoSpace(p *Problem) {
 	p.Advice = shrinkDatabase + " Once there is room, run 'etcdctl alarm disarm'."
+	p.topic = topicQuota
 
 	room := func(m *Member) int64 { return m.quota() - m.Status.GetDbSize() }
 	if sized := a.membersWhere(func(m *Member) bool { return m.quota() > 0 }); len(sized) > 0 {
 		fullest := slices.MinFunc(sized, func(x, y *Member) int { return cmp.Compare(room(x), room(y)) })
 		p.Detail = "the database of " + fullest.Label() + " " + fullest.describeDatabase()
+		p.extent = float64(fullest.Status.GetDbSize()) / float64(fullest.quota())
 	}
 }
 
