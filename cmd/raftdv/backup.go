@@ -4,16 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"github.com/raftdv/dv/internal/base/printable"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/backup"
+	"github.com/raftdv/dv/internal/ops/backupfile"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
@@ -65,13 +63,11 @@ func runBackup(cmd *cobra.Command, cfg adminclient.Config, opts backup.Options, 
 	}
 	defer client.Close()
 
-	line := progressLine{terminal: os.Stderr}
-	if info, err := os.Stderr.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
-		opts.Progress = line.show
-	}
+	line := cli.NewProgress(os.Stderr)
+	opts.Progress = func(member string, received, total uint64) { line.Show(received, total, "from "+member) }
 	r, err := backup.Save(cmd.Context(), client, opts)
-	line.erase()
-	if errors.Is(err, backup.ErrInvalidPath) {
+	line.Erase()
+	if errors.Is(err, backupfile.ErrInvalidPath) {
 		return cli.Usage(err)
 	}
 	if err != nil {
@@ -87,30 +83,4 @@ func runBackup(cmd *cobra.Command, cfg adminclient.Config, opts backup.Options, 
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "saved %s: revision %d, %s, from %s\n",
 		r.Path, r.Revision, humanize.Bytes(uint64(r.Size)), r.Name)
 	return err
-}
-
-const (
-	progressInterval = 200 * time.Millisecond
-	eraseLine        = "\r\x1b[K"
-)
-
-// A progressLine is a line on a terminal that shows how far a download has come.
-type progressLine struct {
-	terminal io.Writer
-	shownAt  time.Time
-}
-
-func (l *progressLine) show(member string, received, total uint64) {
-	if time.Since(l.shownAt) < progressInterval {
-		return
-	}
-	l.erase()
-	l.shownAt = time.Now()
-	fmt.Fprintf(printable.Writer{To: l.terminal}, "%s of %s from %s", humanize.Bytes(received), humanize.Bytes(total), member)
-}
-
-func (l *progressLine) erase() {
-	if !l.shownAt.IsZero() {
-		fmt.Fprint(l.terminal, eraseLine)
-	}
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/backupfile"
 	"github.com/raftdv/dv/internal/ops/survey"
 )
 
@@ -47,12 +49,16 @@ type job struct {
 
 // Save saves a backup of the cluster at the client's endpoints. If it fails, it has changed no file.
 func Save(ctx context.Context, client *adminclient.Client, opts Options) (*Result, error) {
+	if info, err := os.Stat(opts.Path); opts.Keep > 0 && (err != nil || !info.IsDir()) {
+		return nil, fmt.Errorf("%w: --keep needs a directory, and %s is none: create it", backupfile.ErrInvalidPath, opts.Path)
+	}
+
 	// A destination that cannot be written is reported before any member works for it.
-	dest, err := createDestination(opts.Path, opts.Keep)
+	dest, err := backupfile.Create(opts.Path)
 	if err != nil {
 		return nil, err
 	}
-	defer dest.discard()
+	defer dest.Discard()
 
 	began := time.Now()
 	collector := survey.NewCollector(client)
@@ -67,18 +73,18 @@ func Save(ctx context.Context, client *adminclient.Client, opts Options) (*Resul
 		return nil, err
 	}
 
-	if result.Path, err = dest.publish(result.Cluster, began); err != nil {
+	if result.Path, err = dest.Publish(backupfile.Label{Cluster: result.Cluster, Time: began}); err != nil {
 		return nil, err
 	}
 	result.Warnings = j.warnings()
-	for _, err := range dest.prune(result) {
+	for _, err := range prune(dest.Dir(), opts.Keep, result) {
 		result.Warnings = append(result.Warnings, "kept an old backup: "+err.Error())
 	}
 	return result, nil
 }
 
 // downloadFromAny tries the candidates in turn.
-func (j *job) downloadFromAny(ctx context.Context, dest *destination) (*Result, error) {
+func (j *job) downloadFromAny(ctx context.Context, dest *backupfile.File) (*Result, error) {
 	candidates, err := j.candidates()
 	if err != nil {
 		return nil, err
@@ -96,7 +102,7 @@ func (j *job) downloadFromAny(ctx context.Context, dest *destination) (*Result, 
 
 // wouldRecur reports whether the next member would fail with err too.
 func wouldRecur(err error) bool {
-	return errors.Is(err, errDestination) || errors.Is(err, adminclient.ErrLogin) || errors.Is(err, errNotRoot)
+	return errors.Is(err, backupfile.ErrWrite) || errors.Is(err, adminclient.ErrLogin) || errors.Is(err, errNotRoot)
 }
 
 func (j *job) pass(m *survey.Member, reason error) {

@@ -20,6 +20,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/backupfile"
 	"github.com/raftdv/dv/internal/ops/dbdiff"
 	"github.com/raftdv/dv/internal/ops/survey"
 )
@@ -38,7 +39,7 @@ var (
 )
 
 // download replaces the content of dest with a verified snapshot from the endpoint of m.
-func (j *job) download(ctx context.Context, m *survey.Member, dest *destination) (*Result, error) {
+func (j *job) download(ctx context.Context, m *survey.Member, dest *backupfile.File) (*Result, error) {
 	conn, err := j.client.Dial(j.endpointOf(m))
 	if err != nil {
 		return nil, err
@@ -53,7 +54,7 @@ func (j *job) download(ctx context.Context, m *survey.Member, dest *destination)
 		return nil, err
 	}
 
-	if err := dest.reset(); err != nil {
+	if err := dest.Reset(); err != nil {
 		return nil, err
 	}
 	size, err := j.receive(adminclient.WithToken(ctx, token), conn, m, dest)
@@ -61,8 +62,12 @@ func (j *job) download(ctx context.Context, m *survey.Member, dest *destination)
 		return nil, err
 	}
 
+	if err := dest.Close(); err != nil {
+		return nil, err
+	}
+
 	// A proxy may have passed the read to one member, and the download to another.
-	file, err := dbdiff.Describe(dest.file.Name())
+	file, err := dbdiff.Describe(dest.PartialPath())
 	if err != nil {
 		return nil, err
 	}

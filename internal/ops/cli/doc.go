@@ -1,3 +1,3 @@
-// Package cli contains the process handling that raftdv and raftdv-lab share: signals, error
-// reporting and exit codes.
+// Package cli contains the process handling that the commands share: signals, error reporting, exit codes and
+// progress.
 package cli
