@@ -35,13 +35,31 @@ func (a *Assessment) ExplainPlacement(p *status.Placement) string {
 	case status.LeaderIsMoving:
 		return leader + " is about to hand over to " + a.Name(p.Successor) + whyMoving(p)
 	case status.LeaderIsNotPlaced:
-		if p.Abstainer == 0 {
-			return leader + " is not replaced for priority or distance, because fast elections are off"
-		}
-		return fmt.Sprintf("%s is not replaced for priority or distance, because %s runs an earlier version, "+
-			"or has fast elections, retry or leader-transfer off", leader, a.Name(p.Abstainer))
+		return leader + " is not replaced for priority or distance" + a.whyNotPlaced(p)
 	}
 	return ""
+}
+
+// whyNotPlaced blames a voter's version or settings only if its own state shows that. Its peers cannot tell it from
+// one that is starting.
+func (a *Assessment) whyNotPlaced(p *status.Placement) string {
+	if p.Abstainer == 0 {
+		return ", because fast elections are off"
+	}
+
+	if m := a.Member(p.Abstainer); m != nil && m.staysOutOfPlacement() {
+		return ", because " + m.Label() + " runs an earlier version, or has fast elections, retry or leader-transfer off"
+	}
+	return " until " + a.Name(p.Abstainer) + " takes part in placing the leader"
+}
+
+func (m *Member) staysOutOfPlacement() bool {
+	if m.State == nil {
+		return false
+	}
+
+	e := m.State.Elections
+	return m.State.Placement == nil || (e != nil && e.ConfiguredMode != "on")
 }
 
 func (a *Assessment) whyBest(p *status.Placement) string {

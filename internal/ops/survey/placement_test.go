@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/raftdv/dv/raftdv/status"
@@ -31,8 +32,7 @@ func TestPlacementIsExplained(t *testing.T) {
 		"m1 is not replaced for priority or distance, because fast elections are off": {
 			Reason: status.LeaderIsNotPlaced,
 		},
-		"m1 is not replaced for priority or distance, because m2 runs an earlier version, " +
-			"or has fast elections, retry or leader-transfer off": {
+		"m1 is not replaced for priority or distance until m2 takes part in placing the leader": {
 			Reason: status.LeaderIsNotPlaced, Abstainer: idOf(2),
 		},
 		"m1 leads because no healthy voter of its priority is clearly nearer to a majority (60 ms)": {
@@ -59,6 +59,32 @@ func TestPlacementIsExplained(t *testing.T) {
 		p.Leader = idOf(2)
 		if got := a.leaderReason(); got != "" {
 			t.Errorf("the reason of another leader is shown: %q", got)
+		}
+	}
+}
+
+func TestOnlyItsOwnStateBlamesTheSettingsOfAVoter(t *testing.T) {
+	for name, tc := range map[string]struct {
+		state  *status.Member
+		blamed bool
+	}{
+		"does not answer yet":       {},
+		"does not know the members": {state: &status.Member{Placement: new(status.Placement)}},
+		"awaits its peers": {
+			state: &status.Member{Placement: new(status.Placement), Elections: &status.Elections{Mode: "off", ConfiguredMode: "on"}},
+		},
+		"has no placement": {state: new(status.Member), blamed: true},
+		"only observes elections": {
+			state:  &status.Member{Placement: new(status.Placement), Elections: &status.Elections{ConfiguredMode: "observe"}},
+			blamed: true,
+		},
+	} {
+		voter := &Member{MemberHealth: status.MemberHealth{Member: idOf(2), Name: "m2"}, State: tc.state}
+		a := &Assessment{Members: []*Member{voter}}
+
+		got := a.ExplainPlacement(&status.Placement{Leader: idOf(1), Reason: status.LeaderIsNotPlaced, Abstainer: idOf(2)})
+		if strings.Contains(got, "m2 runs an earlier version, or has fast elections") != tc.blamed {
+			t.Errorf("m2 %s, and the reason is %q", name, got)
 		}
 	}
 }
