@@ -38,7 +38,8 @@ type Evidence struct {
 	// Due is an index that every working member has had time to apply.
 	Due uint64
 
-	roster []status.MemberHealth // the members that were last known, in case no answer lists them
+	roster      []status.MemberHealth // the members that were last known, in case no answer lists them
+	passwordErr error                 // the members' rejection of a password that they do not demand
 }
 
 // An Assessment is the state of a whole cluster. It does not change after Assess has returned it.

@@ -60,9 +60,10 @@ type Collector struct {
 	roster  []status.MemberHealth
 	commits []commit // of the last applyGraces, and one earlier
 
-	mu      sync.Mutex // guards the fields below
-	sources map[string]*source
-	session session
+	mu       sync.Mutex // guards the fields below
+	sources  map[string]*source
+	session  session
+	password passwordCheck
 }
 
 // A commit records that an index was committed at a time.
@@ -113,6 +114,7 @@ func (c *Collector) Observe(ctx context.Context) *Assessment {
 	}
 
 	a := Assess(e)
+	c.checkPassword(ctx, a, 0)
 	c.commits = append(c.commits, commit{index: a.committed, at: e.Time})
 	return a
 }
@@ -141,7 +143,7 @@ func (c *Collector) collect(ctx context.Context, p pace) Evidence {
 	if newest := newestAnswer(answers); newest != nil {
 		c.roster = newest.roster()
 	}
-	return Evidence{Asked: asked, Time: time.Now(), Answers: answers, roster: c.roster}
+	return Evidence{Asked: asked, Time: time.Now(), Answers: answers, roster: c.roster, passwordErr: c.passwordErr()}
 }
 
 // selectCluster discards the answers of other clusters. If only another one answers at the given

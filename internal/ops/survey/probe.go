@@ -56,6 +56,7 @@ func (c *Collector) awaitProbes(ctx context.Context, before *Assessment) *Assess
 	due := before.committed
 	if anySucceeded(probes) {
 		due += writesPerProbe
+		c.checkPassword(ctx, before, c.inspecting.limit)
 	}
 
 	deadline := time.Now().Add(applyGraces * c.grace)

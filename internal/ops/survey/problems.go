@@ -147,6 +147,7 @@ func (a *Assessment) findProblems() {
 	a.reportSpace()
 	a.reportFindings(shared != nil)
 	a.reportOrder()
+	a.report(a.passwordProblem())
 
 	slices.SortStableFunc(a.Problems, func(p, q Problem) int {
 		return cmp.Or(
