@@ -136,6 +136,10 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 	why := func(kind election.EventKind) string { return reasonSuffix(election.Explain(kind, e.Reason)) }
 	switch e.Kind {
 	case election.EventSuspected.String():
+		if e.Reason == election.ReasonLost {
+			return fmt.Sprintf("%s has stopped leading or campaigning in term %d (detected after %.1f ms)",
+				who, e.Term, e.Duration)
+		}
 		return fmt.Sprintf("%s is suspected in term %d%s (detected after %.1f ms)",
 			who, e.Term, why(election.EventSuspected), e.Duration)
 	case election.EventFalseSuspicion.String():

@@ -189,7 +189,7 @@ func TestBrowserSaysWhyMembersRefuseTheDashboard(t *testing.T) {
 		t.Helper()
 		v := await(t, d, "no verdict", func(v *dashboard.View) bool { return v.Verdict == survey.Unknown })
 		p.waitForText("h1", v.Problems[0].Title[1:])
-		p.checkAdvice(t, ".verdict", &v.Problems[0])
+		p.checkAdvice(t, ".verdict", &v.Problems[0].Problem)
 	}
 
 	root := must(clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: "root", Password: "secret"}))(t)

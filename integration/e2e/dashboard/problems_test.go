@@ -240,6 +240,22 @@ func (p tab) checkSummary(t *testing.T, a *survey.Assessment) {
 	}
 }
 
+// checkTab checks that the browser's tab shows the first problem that warns, if there is one.
+func (p tab) checkTab(t *testing.T, a *survey.Assessment) {
+	t.Helper()
+	want := " is the leader"
+	i := slices.IndexFunc(a.Problems, func(p survey.Problem) bool { return p.Warns() })
+	if i >= 0 {
+		want = a.Problems[i].Title[1:]
+	}
+
+	var title string
+	p.Eval("document.title", &title)
+	if !strings.Contains(title, want) || strings.HasPrefix(title, "▲") != (i >= 0) {
+		t.Errorf("the tab is called %q, want %q, and a sign only for a warning", title, want)
+	}
+}
+
 // checkCards checks that the cards of the given members show their problems, and that the others show none.
 func (p tab) checkCards(t *testing.T, a *survey.Assessment, members []int) {
 	t.Helper()
@@ -259,7 +275,7 @@ func (p tab) checkCards(t *testing.T, a *survey.Assessment, members []int) {
 			if rank > 0 || a.Verdict == survey.Healthy {
 				p.checkAdvice(t, card, &problem)
 			}
-			if problem.Severity != survey.Notice {
+			if problem.Warns() {
 				p.checkHas(t, card+".ill", name)
 				p.checkHas(t, fmt.Sprintf(`.node.ill[key="%s"]`, scriptID(i)), name)
 			}
@@ -267,13 +283,17 @@ func (p tab) checkCards(t *testing.T, a *survey.Assessment, members []int) {
 	}
 }
 
-func TestBrowserShowsEveryProblemInHeadlineCardsIncidentsAndHistory(t *testing.T) {
+// stageScript returns a page for the views of scripts.
+func stageScript(t *testing.T) *stage {
 	// This dashboard serves only the page's files.
 	nobody := httptest.NewServer(http.NotFoundHandler())
-	defer nobody.Close()
+	t.Cleanup(nobody.Close)
 	d := start(t, dashboard.Config{Client: adminclient.Config{Endpoints: []string{nobody.URL}}})
-	page := stageView(t, d, newScript().play())
+	return stageView(t, d, newScript().play())
+}
 
+func TestBrowserShowsEveryProblemInHeadlineCardsIncidentsAndHistory(t *testing.T) {
+	page := stageScript(t)
 	for _, scenes := range []map[string]scene{knownScenes(), laterScenes()} {
 		for name, scene := range scenes {
 			s := newScript()
@@ -288,6 +308,7 @@ func TestBrowserShowsEveryProblemInHeadlineCardsIncidentsAndHistory(t *testing.T
 			page.show(s.play(), name)
 			page.checkSummary(t, a)
 			page.checkCards(t, a, scene.cards)
+			page.checkTab(t, a)
 			for _, p := range a.Problems {
 				page.checkHas(t, "#incidents li:not(.over)", p.Text())
 				page.checkAdvice(t, "#incidents", &p)
@@ -300,5 +321,71 @@ func TestBrowserShowsEveryProblemInHeadlineCardsIncidentsAndHistory(t *testing.T
 				page.checkHas(t, "#incidents .over", p.Text())
 			}
 		}
+	}
+}
+
+func (s *script) leaveSpace(member int, megabytes uint64) {
+	free := megabytes * 1e6
+	s.states[member].Space = &status.Space{DataFree: &free, WALFree: &free}
+}
+
+func TestBrowserWarnsOfAHealthyClusterAndFollowsTheIncident(t *testing.T) {
+	page := stageScript(t)
+	s := newScript()
+	s.leaveSpace(0, 150)
+	s.play()
+	s.leaveSpace(0, 187)
+	page.show(s.play(), "low")
+	page.checkHas(t, ".pill.good", "Healthy")
+	page.checkHas(t, ".pill.warn", "1 warning")
+	page.checkHas(t, ".verdict li.warn", "▲ m1 is low on disk space")
+	page.checkHas(t, ".members > .warn", "187 MB")
+	page.checkHas(t, "#incidents li.warn", "At its worst: it has 150 MB")
+	page.CheckLayout("low")
+
+	s.leaveSpace(0, 10)
+	page.show(s.play(), "full")
+	page.checkHas(t, "#incidents .over", "worsened after 10 s: m1 is out of disk space")
+	page.checkLacks(t, "#incidents", "resolved")
+	page.CheckLayout("worsened")
+}
+
+func TestBrowserListsTheWorstIncidentFirst(t *testing.T) {
+	page := stageScript(t)
+	s := newScript()
+	s.impair(status.Unreachable, 1, 2)
+	s.play()
+	s.leaveSpace(0, 187)
+	page.show(s.play(), "lost")
+
+	page.checkHas(t, "#incidents li:first-child", "the quorum is lost")
+	page.checkHas(t, "#incidents li:last-child", "low on disk space")
+	page.CheckLayout("worst-first")
+}
+
+func TestBrowserKeepsWideNamesInsideTheirCards(t *testing.T) {
+	const overflowing = `[...document.querySelectorAll("svg .name")].filter(e => {
+		const name = e.getBoundingClientRect(), card = e.closest(".card").getBoundingClientRect()
+		return name.left < card.left + 4 || name.right > card.right - 4
+	}).map(e => e.textContent)`
+
+	page := stageScript(t)
+	for i, prefix := range []string{"北京数据中心第一机房的主节点", "WWWWWWWWWWWWWW", strings.Repeat("🦫", 14)} {
+		v := newScript().play()
+		for j := range v.Members {
+			v.Members[j].Name = fmt.Sprint(prefix, j)
+		}
+		page.show(v, prefix)
+
+		for _, width := range []int{390, 1280} {
+			page.Viewport(width, 800)
+			page.Eval("onresize()", nil)
+
+			var names []string
+			if page.Eval(overflowing, &names); len(names) > 0 {
+				t.Errorf("at a width of %d pixels, the names %q stick out", width, names)
+			}
+		}
+		page.CheckLayout(fmt.Sprint("wide-names-", i))
 	}
 }

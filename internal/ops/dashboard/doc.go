@@ -10,7 +10,7 @@
 //
 // The page claims no more than has been seen. An assessment holds from the time at which the members were asked, and
 // for no longer than maxAge. Any other time is not observed: no role continues through it, and no incident ends in
-// it. Nor does an incident end because its member has ceased to answer.
+// it. Nor does an incident end because its member has ceased to answer, and one that turns into another is not resolved.
 //
 // Any string in a View may come from an untrusted member, so the page never interprets one as HTML.
 package dashboard

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/ops/survey"
@@ -35,12 +36,13 @@ type Election struct {
 	Duration  float64 `json:"duration"`
 	Rounds    int     `json:"rounds"`
 	TermRise  uint64  `json:"rise"` // 0 if it is unknown
-	// Outage is for how long the dashboard itself has seen that writes could not be committed, or zero if the members
-	// have measured as much. They measure less if they were paused. If it has seen no member at all, AfterSilence is set.
-	Outage       float64        `json:"outage"`
-	AfterSilence bool           `json:"afterSilence"`
-	Reporter     string         `json:"reporter"`
-	Steps        []electionStep `json:"steps"`
+	// Outage is for how long there is known to have been no leader, or zero if the members have measured as much. They
+	// measure less if they were paused or have restarted. LowerBound is set if they may have, and nothing says by how
+	// much: the dashboard has seen no member at all, or one that took part had been cut off until then.
+	Outage     float64        `json:"outage"`
+	LowerBound bool           `json:"lowerBound"`
+	Reporter   string         `json:"reporter"`
+	Steps      []electionStep `json:"steps"`
 }
 
 // An electionStep is an event during an election. At is the number of milliseconds since the last
@@ -92,8 +94,11 @@ func (m *Model) recordElection(a *Election) {
 		a.Motive = old.Motive
 	}
 
-	// Only the worse report may know the previous leader.
-	m.elections[i].Previous = cmp.Or(m.elections[i].Previous, old.Previous, a.Previous)
+	// Only the worse report may know the previous leader, and what has happened before the election.
+	best := m.elections[i]
+	best.Previous = cmp.Or(best.Previous, old.Previous, a.Previous)
+	best.Outage = max(old.Outage, a.Outage)
+	best.LowerBound = old.LowerBound || a.LowerBound
 }
 
 // markTransfers marks the elections that the members report as transfers. One that was measured is none, because a
@@ -160,8 +165,27 @@ func compareBool(a, b bool) int {
 
 // An electionTracker assembles elections from the events of one member.
 type electionTracker struct {
-	events     []status.Event // since the last leader was elected
-	leaderTerm uint64         // term of the last leader
+	events     []status.Event  // since the last leader was elected
+	leaderTerm uint64          // term of the last leader
+	leader     fabric.MemberID // the last leader
+
+	// ledUntil is when the member last worked, if it was that leader and has stepped down.
+	ledUntil time.Time
+	// cutOff is set while the member hears no majority, and rejoined is when that last ended.
+	cutOff   bool
+	rejoined time.Time
+}
+
+// observeHealth processes a health event.
+func (w *electionTracker) observeHealth(e *status.Event) {
+	if e.Peer != e.Member {
+		return
+	}
+
+	if w.cutOff {
+		w.rejoined = e.Time
+	}
+	w.cutOff = e.Health.Cause == status.CutOff
 }
 
 // observe processes an election event. It returns the election that the event completes, or nil.
@@ -175,6 +199,10 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 		if e.Election.Term <= w.leaderTerm {
 			return nil
 		}
+	case election.EventSuspected.String():
+		if w.leader == e.Member && w.ledUntil.IsZero() && e.Election.Reason == election.ReasonLost {
+			w.ledUntil = e.Time.Add(-milliseconds(e.Election.Duration))
+		}
 	}
 
 	w.events = keepLast(append(w.events, *e), maxSteps)
@@ -182,9 +210,11 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 		return nil
 	}
 
-	events := w.events
+	before := *w
 	w.events = nil
+	w.ledUntil = time.Time{}
 	w.leaderTerm = e.Election.Term
+	w.leader = e.Peer
 
 	a := summarizeElection(&status.LastElection{
 		Ended:     e.Time,
@@ -198,13 +228,33 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 
 	switch {
 	case a.measured():
-		a.addSteps(events, e.Time)
+		a.addSteps(before.events, e.Time)
 	case e.Peer != e.Member:
 		// Ignore this event, because a member that has just started reports the current leader as
 		// elected even if that election took place long ago.
 		return nil
 	}
+
+	a.addPrelude(&before, e.Time)
 	return a
+}
+
+// addPrelude adds what the reporter has seen before the election began. The members that end a loss of the quorum
+// measure only from their return.
+func (a *Election) addPrelude(before *electionTracker, end time.Time) {
+	began := end.Add(-milliseconds(a.Detection + a.Duration))
+	a.LowerBound = before.cutOff || before.rejoined.After(began)
+	if !before.ledUntil.IsZero() {
+		a.Outage = float64(end.Sub(before.ledUntil).Milliseconds())
+	}
+
+	if a.LowerBound || a.Outage > 0 {
+		a.Previous = cmp.Or(a.Previous, optionalID(before.leader))
+	}
+}
+
+func milliseconds(ms float64) time.Duration {
+	return time.Duration(sanitize(ms) * float64(time.Millisecond))
 }
 
 func (a *Election) addSteps(events []status.Event, end time.Time) {

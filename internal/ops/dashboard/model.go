@@ -241,7 +241,9 @@ func (m *Model) noteChange(before, x *survey.Member, at time.Time) {
 	if before != nil && before.Name == "" && x.Name != "" {
 		for _, n := range m.notes {
 			n.Text = m.text(n.Text)
+			n.Became = m.text(n.Became)
 			n.problem.Title = m.text(n.problem.Title)
+			n.worst.Title = m.text(n.worst.Title)
 		}
 	}
 }
@@ -326,6 +328,9 @@ func (m *Model) event(w *electionTracker, e *status.Event) (changed bool) {
 	// Most episodes of bypassing are too short for a poll to see them.
 	if e.Bypass != nil {
 		m.addEventNote(survey.KindOrder, e)
+	}
+	if e.Health != nil {
+		w.observeHealth(e)
 	}
 	if e.Election == nil {
 		return e.Link == nil

@@ -26,11 +26,16 @@ const gapText = "the cluster was not observed"
 // A note is an entry of the history: a current or past problem, or an event.
 type note struct {
 	problem  survey.Problem // its title identifies an ongoing problem even if the text changes
+	worst    survey.Problem // the problem at its worst
 	reported time.Time      // identifies a member's event, by its time on that member's clock
 	Kind     survey.Kind    `json:"kind"`
-	Text     string         `json:"text"`
+	// Text describes a problem as it was last seen, and as it was at its worst once it has ended. Until then, Worst
+	// has the detail of a worse reading, if there was one.
+	Text  string `json:"text"`
+	Worst string `json:"worst"`
 	// These fields are those of the problem, if there is one.
 	Severity survey.Severity `json:"severity"`
+	Warns    bool            `json:"warns"`
 	Advice   string          `json:"advice"`
 	Runbook  string          `json:"runbook"`
 	// From and To are Unix times in milliseconds. To is zero until the problem is seen to have ended, and
@@ -43,6 +48,10 @@ type note struct {
 	Seen       int64 `json:"seen"`
 	// Interrupted is set if there was such a time before Seen.
 	Interrupted bool `json:"interrupted"`
+	// Became is the title of the problem that this one has turned into, instead of being resolved. Worsened is set if
+	// that is more severe.
+	Became   string `json:"became"`
+	Worsened bool   `json:"worsened"`
 }
 
 func (m *Model) addNote(n *note) {
@@ -92,24 +101,23 @@ func (m *Model) track(now time.Time) {
 
 	// Two members may have the same name, and so two problems the same title.
 	shown := make(map[string]bool)
+	var begun []survey.Problem
 	for _, p := range m.current.Problems {
 		if p.Past || shown[p.Title] {
 			continue
 		}
 		shown[p.Title] = true
 
-		next := noteOf(p, now)
 		if n := open[p.Title]; n != nil {
-			next.From = n.From
-			next.Interrupted = n.Interrupted || n.Unobserved || !isRecent(time.UnixMilli(n.Seen), now)
-			*n = next
+			n.update(p, now)
 		} else {
-			m.notes = append(m.notes, &next)
+			begun = append(begun, p)
+			m.notes = append(m.notes, new(noteOf(p, now)))
 		}
 	}
 
 	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
-		return n.To == 0 && !shown[n.problem.Title] && !m.settle(n, now)
+		return n.To == 0 && !shown[n.problem.Title] && !m.settle(n, begun, now)
 	})
 
 	for _, p := range m.current.Problems {
@@ -118,6 +126,29 @@ func (m *Model) track(now time.Time) {
 		}
 	}
 	m.trimNotes()
+}
+
+// update records that the problem of an open note is seen again.
+func (n *note) update(p survey.Problem, now time.Time) {
+	next := noteOf(p, now)
+	next.From = n.From
+	next.Interrupted = n.Interrupted || n.Unobserved || !isRecent(time.UnixMilli(n.Seen), now)
+
+	if n.worst.IsWorseThan(&p) {
+		next.worst = n.worst
+		if n.worst.Detail != p.Detail {
+			next.Worst = n.worst.Detail
+		}
+	}
+	*n = next
+}
+
+// end closes a note, which describes its problem at its worst from then on.
+func (n *note) end(now time.Time) {
+	n.To = now.UnixMilli()
+	n.Text = n.worst.Text()
+	n.Severity = n.worst.Severity
+	n.Worst = ""
 }
 
 // hasNoted reports whether the history covers a past problem. The time of that problem varies a little between
@@ -129,12 +160,19 @@ func (m *Model) hasNoted(p *survey.Problem) bool {
 }
 
 // settle updates the note of a problem that the current assessment lacks, and reports whether it is worth keeping.
-func (m *Model) settle(n *note, now time.Time) (keep bool) {
+// begun lists the problems that are new in that assessment, the most severe first.
+func (m *Model) settle(n *note, begun []survey.Problem, now time.Time) (keep bool) {
+	next := slices.IndexFunc(begun, func(p survey.Problem) bool { return p.Continues(&n.problem) })
+	if next >= 0 {
+		n.Became = begun[next].Title
+		n.Worsened = survey.CompareSeverity(begun[next].Severity, n.Severity) > 0
+	}
+
 	seen := time.UnixMilli(n.Seen)
-	isOver := m.current.Refutes(&n.problem)
+	isOver := next >= 0 || m.current.Refutes(&n.problem)
 	n.Unobserved = !isOver || !isRecent(seen, now)
 	if isOver {
-		n.To = now.UnixMilli()
+		n.end(now)
 	}
 
 	if n.Kind == survey.KindFinding || n.Severity == survey.Critical {
@@ -148,9 +186,11 @@ func (m *Model) settle(n *note, now time.Time) (keep bool) {
 func noteOf(p survey.Problem, now time.Time) note {
 	n := note{
 		problem:  p,
+		worst:    p,
 		Kind:     p.Kind,
 		Text:     p.Text(),
 		Severity: p.Severity,
+		Warns:    p.Warns(),
 		Advice:   p.Advice,
 		Runbook:  p.Runbook,
 		From:     now.UnixMilli(),

@@ -182,14 +182,14 @@ func TestClusterThatIsCreatedAnewWithTheSameIDsGetsANewHistory(t *testing.T) {
 func TestElectionShowsTheOutageThatPausedMembersHaveMissed(t *testing.T) {
 	const outage = 20 * time.Second
 	for name, tc := range map[string]struct {
-		silent       []int
-		measured     float64
-		want         time.Duration
-		afterSilence bool
+		silent     []int
+		measured   float64
+		want       time.Duration
+		lowerBound bool
 	}{
 		"two are paused": {silent: []int{0, 2}, measured: 436, want: outage - minPollInterval},
 		"two are down":   {silent: []int{0, 2}, measured: 20_100},
-		"all are paused": {silent: []int{0, 1, 2}, measured: 436, afterSilence: true},
+		"all are paused": {silent: []int{0, 1, 2}, measured: 436, lowerBound: true},
 	} {
 		s := newFixture()
 		for _, i := range tc.silent {
@@ -204,10 +204,10 @@ func TestElectionShowsTheOutageThatPausedMembersHaveMissed(t *testing.T) {
 		s.elect(4, 50)
 
 		all := s.runFor(PollInterval).currentView().Elections
-		if e := all[0]; e.Outage != float64(tc.want.Milliseconds()) || e.AfterSilence != tc.afterSilence {
-			t.Errorf("%s: the election is %+v, want an outage of %v, and AfterSilence = %t", name, e, tc.want, tc.afterSilence)
+		if e := all[0]; e.Outage != float64(tc.want.Milliseconds()) || e.LowerBound != tc.lowerBound {
+			t.Errorf("%s: the election is %+v, want an outage of %v, and LowerBound = %t", name, e, tc.want, tc.lowerBound)
 		}
-		if e := all[1]; e.Outage != 0 || e.AfterSilence {
+		if e := all[1]; e.Outage != 0 || e.LowerBound {
 			t.Errorf("%s: the next election is %+v, want no outage", name, e)
 		}
 	}

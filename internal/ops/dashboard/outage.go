@@ -6,6 +6,9 @@ import (
 	"github.com/raftdv/dv/internal/ops/survey"
 )
 
+// maxDisagreement is by how many milliseconds two members' measurements of the same outage may differ.
+const maxDisagreement = 500
+
 // An outage is a sequence of polling rounds without a leader. Times are in milliseconds.
 type outage struct {
 	// first and last are the rounds that have seen members without a leader. They are zero if there are none.
@@ -50,14 +53,19 @@ func (m *Model) endOutage(at time.Time) {
 
 // addOutage adds to an election what the dashboard has seen of the outage that it ended, if there was one.
 func (m *Model) addOutage(e *Election) {
+	// The old leader's account matters only if the others have missed a part of the outage.
+	if e.Transfer || e.Outage < e.Detection+e.Duration+maxDisagreement {
+		e.Outage = 0
+	}
+
 	for _, o := range m.outages {
 		if e.At < o.from || (o.to != 0 && e.At > o.to) {
 			continue
 		}
 
-		e.AfterSilence = o.silent
+		e.LowerBound = e.LowerBound || o.silent
 		if seen := float64(min(e.At, o.last) - o.first); seen > e.Detection+e.Duration {
-			e.Outage = seen
+			e.Outage = max(e.Outage, seen)
 		}
 	}
 }

@@ -41,13 +41,13 @@ type View struct {
 	Term     uint64 `json:"term"` // zero if no member responds
 	// These fields are those of a [survey.Assessment]. Verdict is empty until the first round has ended, and
 	// may also be NotObserved or Unconfirmed. Problems has only the current ones.
-	Verdict      survey.Verdict   `json:"verdict"`
-	Voters       int              `json:"voters"`
-	Working      int              `json:"working"`
-	Tolerance    string           `json:"tolerance"`
-	Problems     []survey.Problem `json:"problems"`
-	Features     string           `json:"features"`
-	LeaderReason string           `json:"leaderReason"`
+	Verdict      survey.Verdict `json:"verdict"`
+	Voters       int            `json:"voters"`
+	Working      int            `json:"working"`
+	Tolerance    string         `json:"tolerance"`
+	Problems     []problemView  `json:"problems"`
+	Features     string         `json:"features"`
+	LeaderReason string         `json:"leaderReason"`
 	// Failures lists the errors of configured endpoints that do not belong to any known member.
 	Failures  []string     `json:"failures"`
 	Members   []memberView `json:"members"`
@@ -56,6 +56,13 @@ type View struct {
 	Notes     []note       `json:"notes"`
 	Points    []point      `json:"points"`
 	Recent    *point       `json:"recent"` // nil if no member serves metrics
+}
+
+// A problemView is a current problem.
+type problemView struct {
+	survey.Problem
+	// Warns is set unless the problem is a notice that asks for nothing.
+	Warns bool `json:"warns"`
 }
 
 type memberView struct {
@@ -177,7 +184,7 @@ func (m *Model) View(now time.Time, window time.Duration) *View {
 		Points:       points(m.samples, from, window/maxPoints),
 
 		// The page's scripts expect arrays, and a nil slice is encoded as null.
-		Problems:  []survey.Problem{},
+		Problems:  []problemView{},
 		Notes:     []note{},
 		Members:   []memberView{},
 		Links:     []link{},
@@ -193,7 +200,7 @@ func (m *Model) View(now time.Time, window time.Duration) *View {
 
 	for _, p := range a.Problems {
 		if !p.Past {
-			v.Problems = append(v.Problems, p)
+			v.Problems = append(v.Problems, problemView{Problem: p, Warns: p.Warns()})
 		}
 	}
 	for _, n := range m.notes {
@@ -241,7 +248,7 @@ func (v *View) outdate(since time.Time) {
 	}
 }
 
-func (m *Model) memberView(x *survey.Member, problems []survey.Problem, from time.Time) memberView {
+func (m *Model) memberView(x *survey.Member, problems []problemView, from time.Time) memberView {
 	h := m.members[x.Member]
 	v := memberView{
 		ID:       x.Member.String(),
@@ -270,7 +277,7 @@ func (m *Model) memberView(x *survey.Member, problems []survey.Problem, from tim
 		v.Error = m.text(x.Err.Error())
 	}
 	for i := range problems {
-		if x.Has(&problems[i]) {
+		if x.Has(&problems[i].Problem) {
 			v.Problems = append(v.Problems, i)
 		}
 	}

@@ -3,7 +3,7 @@
 import {html, svg} from "./dom.js"
 import {roles, age, bytes, count, describe, latency, moment, nameOf, number, outage, took} from "./format.js"
 import {label, via} from "./labels.js"
-import {advice, headlined, illness, notes, problemOnCard, problemsOf, sentence} from "./problems.js"
+import {advice, headlined, illness, notes, problemInSummary, problemOnCard, problemsOf, sentence, warnings, worstFirst} from "./problems.js"
 
 // maxProblems is the number of problems that the summary lists after the first, until the user asks for all.
 const maxProblems = 2
@@ -31,19 +31,30 @@ export function verdict(view) {
   return {level: cause.severity == "critical" ? "bad" : level, word, headline: sentence(view, cause.title), cause}
 }
 
+// tab returns the level and the text for the browser's tab, which also shows a warning about a healthy cluster.
+export function tab(view) {
+  const [first] = warnings(view)
+  return first ? {level: "warn", headline: sentence(view, first.title)} : verdict(view)
+}
+
 export function summary(view, ui) {
   const {level, word, headline, cause} = verdict(view)
   const current = view.verdict != notObserved
-  const others = !current ? [] : [...view.problems.filter(p => p != cause).map(p => p.title), ...view.failures]
+  const others = !current ? [] : [
+    ...worstFirst(view.problems).filter(p => p != cause).map(problemInSummary),
+    ...view.failures.map(text => html("li", null, text)),
+  ]
+  const warned = warnings(view).length
   const hidden = others.length - maxProblems
   const calm = view.members.length > 1 ? `All members follow it in term ${view.term}.` : "It is the only member."
 
   return [
     html("div.verdict", {role: "status"},
-      html("div.headline", null, html("h1", null, headline), html(`span.pill.${level}`, null, signs[level] + word)),
+      html("div.headline", null, html("h1", null, headline), html(`span.pill.${level}`, null, signs[level] + word),
+        warned > 0 && html("span.pill.warn", null, signs.warn + count(warned, "warning"))),
       cause?.detail && html("p", null, sentence(view, cause.detail)),
       advice(cause),
-      html("ul", {key: "others"}, (ui.more ? others : others.slice(0, maxProblems)).map(text => html("li", null, text)),
+      html("ul", {key: "others"}, ui.more ? others : others.slice(0, maxProblems),
         hidden > 0 && html("li", {key: "more"},
           html("button.more", {type: "button", "data-more": true, "aria-expanded": ui.more}, ui.more ? "show fewer" : `and ${hidden} more`)),
         !current && html("li", null, "The rest of the page shows the cluster as it was then."),
@@ -155,7 +166,8 @@ function election(view, e, open, longest) {
       took(e) > 0 && svg("svg", {height: 12, "aria-hidden": true},
         svg("rect.detection", {y: 3, height: 6, width: share(e.detection)}), svg("rect.voting", {y: 1, height: 10, x: share(e.detection), width: share(e.duration)}),
         e.steps.filter(s => s.round).map(s => svg("rect.round", {x: share(s.at), width: 2, height: 12})))),
-    open && html("div.steps", null, e.outage > 0 && html("p", null, `The dashboard has seen no leader for ${latency(e.outage)} before this election.`), !took(e)
+    open && html("div.steps", null, e.outage > 0 && html("p", null, `There was no leader for at least ${latency(e.outage)} before this election.`),
+      !e.outage && e.lowerBound && took(e) > 0 && html("p", null, "The cluster may have been without a leader for longer than the members have measured."), !took(e)
       ? html("p", null, e.transfer ? `${e.previous} has handed leadership over to ${e.leader}, which does not count as a failover.`
         : "This election was not timed, as at cluster startup. Stock members and earlier releases do not report whether leadership was transferred.")
       : [html("p", null, `${latency(e.detection)} until a majority ${e.previous ? `suspected ${e.previous}` : "knew that there was no leader"}${reasons[e.reason] ? ` (${reasons[e.reason]})` : ""}, ` +

@@ -43,7 +43,7 @@ export const took = e => e.detection + e.duration
 // outage describes how long the cluster was without a leader before an election, or returns "" if that is not known.
 export function outage(e) {
   if (e.outage) return `≥ ${latency(e.outage)}`
-  return took(e) ? (e.afterSilence ? "≥ " : "") + latency(took(e)) : ""
+  return took(e) ? (e.lowerBound ? "≥ " : "") + latency(took(e)) : ""
 }
 
 export function describe(view, l) {

@@ -35,13 +35,25 @@ function shorten(members, n) {
   return new Map(members.map((m, i) => [m.id, isUnique(labels[i]) ? labels[i] : `${names[i].slice(0, n - 4).join("")}#${i + 1}`]))
 }
 
+// minLength is the least number of characters to which shorten can cut a name.
+const minLength = 4
+
+// room is the width in pixels that the page allows for each character of a label, in the font of the ruler.
+const room = 8
+const ruler = new OffscreenCanvas(1, 1).getContext("2d")
+ruler.font = "600 12px system-ui, sans-serif"
+
 // cache holds the labels for each list of members, by length.
 const cache = new WeakMap()
 
 // label returns a name of at most n characters for the member with the given ID, or "" if there is no such member.
+// It has fewer if they are wide, as Chinese ones are.
 export function label({members}, id, n) {
   if (!cache.has(members)) cache.set(members, {})
-  return (cache.get(members)[n] ??= shorten(members, n)).get(id) ?? ""
+  for (let length = n; ; length--) {
+    const text = (cache.get(members)[length] ??= shorten(members, length)).get(id) ?? ""
+    if (length <= minLength || ruler.measureText(text).width <= n * room) return text
+  }
 }
 
 export const via = (view, l) => `via ${label(view, l.via, 8) || "relay"}`

@@ -40,7 +40,7 @@ function current() {
 function draw() {
   view = current()
   const outdated = view?.verdict == cards.notObserved
-  const {level, headline} = lost || !view ? {level: "idle", headline: lost ? "Not connected" : "Connecting"} : cards.verdict(view)
+  const {level, headline} = lost || !view ? {level: "idle", headline: lost ? "Not connected" : "Connecting"} : cards.tab(view)
   document.title = `${level == "warn" || level == "bad" ? "▲ " : ""}${headline} · raftdv`
   const icon = document.querySelector("link[rel=icon]")
   const image = "data:image/svg+xml," + encodeURIComponent(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 2 2"><circle cx="1" cy="1" r=".8" fill="${colors[level]}"/></svg>`)
