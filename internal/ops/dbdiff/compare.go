@@ -2,7 +2,6 @@ package dbdiff
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc64"
 	"maps"
@@ -97,7 +96,11 @@ func (r Record) matches(o Record) bool {
 func Compare(paths []string) (*Result, error) {
 	result := &Result{Files: make([]File, len(paths))}
 	for i, path := range paths {
-		if err := view(path, result.Files[i].readHeader); err != nil {
+		// bbolt's lock shows that no member is writing the file.
+		if err := view(path, func(*bolt.Tx) error { return nil }); err != nil {
+			return nil, err
+		}
+		if err := peek(path, result.Files[i].readHeader); err != nil {
 			return nil, err
 		}
 	}
@@ -121,12 +124,6 @@ func Compare(paths []string) (*Result, error) {
 
 	result.Differences = differences(keys)
 	return result, nil
-}
-
-// Describe reads the description of the database at path, without looking for undecodable records.
-func Describe(path string) (f File, err error) {
-	err = view(path, f.readHeader)
-	return f, err
 }
 
 func (r *Result) chooseRevision() {
@@ -185,20 +182,6 @@ func view(path string, read func(*bolt.Tx) error) (err error) {
 	if err := db.View(read); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
-	return nil
-}
-
-func (f *File) readHeader(tx *bolt.Tx) error {
-	records := tx.Bucket([]byte("key"))
-	meta := tx.Bucket([]byte("meta"))
-	if records == nil || meta == nil {
-		return errors.New("it is not a database of etcd")
-	}
-
-	last, _ := records.Cursor().Last()
-	f.Index = uint64(leadingNumber(meta.Get([]byte("consistent_index"))))
-	f.Compacted = leadingNumber(meta.Get([]byte("scheduledCompactRev")))
-	f.Revision = max(leadingNumber(last), f.Compacted, 1)
 	return nil
 }
 

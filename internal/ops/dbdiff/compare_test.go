@@ -15,7 +15,7 @@ import (
 
 // database writes a database at the given index. Each write is "key=value", "key" for a deletion, or
 // "garbage".
-func database(t *testing.T, index uint64, writes ...string) string {
+func database(t testing.TB, index uint64, writes ...string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true})

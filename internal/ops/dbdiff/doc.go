@@ -1,2 +1,2 @@
-// Package dbdiff finds the keys that differ between saved databases of etcd.
+// Package dbdiff describes saved databases of etcd, and finds the keys that differ between them.
 package dbdiff
