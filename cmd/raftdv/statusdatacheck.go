@@ -30,6 +30,9 @@ func dataCheckText(s *status.Member, now time.Time) (lines []string) {
 	for _, fault := range d.Overruled {
 		lines = append(lines, fmt.Sprintf("overruled: this member serves clients even if it is %s", fault))
 	}
+	if len(d.OverruledPeers) > 0 {
+		lines = append(lines, "overruled peers, which serve clients even if they are diverged: "+joinIDs(d.OverruledPeers))
+	}
 
 	for i := range d.Findings {
 		f := &d.Findings[i]

@@ -159,6 +159,11 @@ func (r *dataCheckReporter) describe() (_ *status.DataCheck, members []fabric.Me
 		case p.Relation == datacheck.Equal:
 			d.Equal = append(d.Equal, p.ID)
 			d.ComparedIndex = max(d.ComparedIndex, p.Index)
+		case p.Relation == datacheck.Different:
+			d.Different = append(d.Different, p.ID)
+		}
+		if p.Overruled {
+			d.OverruledPeers = append(d.OverruledPeers, p.ID)
 		}
 	}
 

@@ -13,6 +13,9 @@ type DataCheck struct {
 	// ComparedIndex is the highest log index at which that was so.
 	Equal         []fabric.MemberID `json:"equal"`
 	ComparedIndex uint64            `json:"compared_index"`
+	// Different lists the peers that had other data than this member when they were last compared. A finding about
+	// that can follow a second later.
+	Different []fabric.MemberID `json:"different,omitempty"`
 	// Unchecked lists the peers that have sent no digests. They run stock etcd, have the check disabled,
 	// or have not been reachable since this member started.
 	Unchecked []fabric.MemberID `json:"unchecked,omitempty"`
@@ -21,6 +24,8 @@ type DataCheck struct {
 	// Overruled lists the faults that do not make this member unfit at present, whatever its peers say. The
 	// operator has overruled them, or the member has kept a key that its peers may have lost in a compaction.
 	Overruled []DataCheckFault `json:"overruled,omitempty"`
+	// OverruledPeers lists the peers whose divergence was overruled when this process last heard from them.
+	OverruledPeers []fabric.MemberID `json:"overruled_peers,omitempty"`
 	// WithheldSnapshots counts how often this process has refused a snapshot to a peer that needs one.
 	WithheldSnapshots uint64 `json:"withheld_snapshots,omitempty"`
 	// Findings lists what is wrong now.
