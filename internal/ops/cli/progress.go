@@ -24,7 +24,7 @@ type Progress struct {
 
 // NewProgress returns a line on out, which shows nothing unless out is a terminal.
 func NewProgress(out *os.File) *Progress {
-	if info, err := out.Stat(); err != nil || info.Mode()&os.ModeCharDevice == 0 {
+	if !IsTerminal(out) {
 		return new(Progress)
 	}
 	return &Progress{terminal: out}
