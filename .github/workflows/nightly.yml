@@ -22,7 +22,7 @@ jobs:
       matrix:
         include:
           - name: long tests
-            packages: prometheus chromium haproxy nginx-light
+            packages: prometheus chromium haproxy nginx-light age fuse3 rclone
             run: make test-long
           - name: long tests with the race detector
             run: make test-long PKG=./internal/transport TESTFLAGS=-race && make test-long PKG=./integration/bench/clusterbench TESTFLAGS=-race

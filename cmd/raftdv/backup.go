@@ -1,9 +1,11 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/dustin/go-humanize"
@@ -20,7 +22,7 @@ func newBackupCmd() *cobra.Command {
 	var opts backup.Options
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "backup FILE|DIRECTORY",
+		Use:   "backup FILE|DIRECTORY|-",
 		Short: "Save a snapshot that has every acknowledged write",
 		Long: `Backup saves a snapshot for "etcdutl snapshot restore" that has every write which was
 acknowledged before the command began. It takes it from a current member without known
@@ -29,7 +31,12 @@ The members may run stock etcd. If authentication is enabled, --user needs the r
 
 The file appears only once it is complete, matches its SHA-256 and is synced. In a
 directory, its name has the cluster's ID and the time. A member may be silent for six
-times --command-timeout during the download.
+times --command-timeout during the download. With -, the verified file goes from
+$TMPDIR to standard output, and all messages go to standard error.
+
+If the voters have different data, and either no majority decides or one side is
+overruled, the backup is doubtful. It then has "doubtful" in its name, replaces and prunes
+only doubtful ones, and the exit code is 3.
 
 Without a quorum the command fails, unless you pass --survivor.`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -48,14 +55,16 @@ Without a quorum the command fails, unless you pass --survivor.`,
 	adminclient.AddFlags(f, &cfg, "client URLs of one or more members; the others are discovered")
 	adminclient.AddFormatFlags(cmd, &asJSON, "print the result as JSON")
 	f.IntVar(&opts.Keep, "keep", 0, "keep only the latest `N` backups of this cluster in the directory; 0 keeps all")
+	f.BoolVar(&opts.Rediscover, "rediscover", false,
+		"if no endpoint answers, try the members that the latest backup in the directory lists")
 	f.BoolVar(&opts.Survivor, "survivor", false,
 		"after a lost quorum, save the running member that lacks the fewest writes")
 	return cmd
 }
 
 func runBackup(cmd *cobra.Command, cfg adminclient.Config, opts backup.Options, asJSON bool) error {
-	if opts.Keep < 0 {
-		return cli.Usage(errors.New("--keep is negative: pass a number of backups, or 0 to keep all"))
+	if err := checkBackupOptions(opts); err != nil {
+		return cli.Usage(err)
 	}
 	client, err := adminclient.New(cfg)
 	if err != nil {
@@ -63,10 +72,17 @@ func runBackup(cmd *cobra.Command, cfg adminclient.Config, opts backup.Options, 
 	}
 	defer client.Close()
 
-	line := cli.NewProgress(os.Stderr)
-	opts.Progress = func(member string, received, total uint64) { line.Show(received, total, "from "+member) }
-	r, err := backup.Save(cmd.Context(), client, opts)
-	line.Erase()
+	save := backup.Save
+	report := cmd.OutOrStdout()
+	if opts.Path == standardOutput {
+		save = streamBackup
+		report = cmd.ErrOrStderr()
+	}
+
+	progress := cli.NewProgress(os.Stderr)
+	opts.Progress = progress.Show
+	r, err := save(cmd.Context(), client, opts)
+	progress.Erase()
 	if errors.Is(err, backupfile.ErrInvalidPath) {
 		return cli.Usage(err)
 	}
@@ -77,10 +93,49 @@ func runBackup(cmd *cobra.Command, cfg adminclient.Config, opts backup.Options, 
 	for _, warning := range r.Warnings {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
 	}
-	if asJSON {
-		return json.NewEncoder(cmd.OutOrStdout()).Encode(r)
+	err = printBackup(report, r, asJSON)
+	if r.Doubt != "" {
+		return cli.Exit(backupfile.ExitDoubtful, errors.Join(errors.New("the backup is doubtful: "+r.Doubt), err))
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "saved %s: revision %d, %s, from %s\n",
-		r.Path, r.Revision, humanize.Bytes(uint64(r.Size)), r.Name)
+	return err
+}
+
+// standardOutput is the argument that selects it.
+const standardOutput = "-"
+
+func checkBackupOptions(opts backup.Options) error {
+	switch {
+	case opts.Keep < 0:
+		return errors.New("--keep is negative: pass a number of backups, or 0 to keep all")
+	case opts.Path != standardOutput:
+		return nil
+	case opts.Keep > 0 || opts.Rediscover:
+		return errors.New("--keep and --rediscover need a directory, and - is standard output: name a directory instead")
+	case cli.IsTerminal(os.Stdout):
+		return errors.New("standard output is a terminal: redirect it, or name a file instead of -")
+	}
+	return nil
+}
+
+// streamBackup writes a backup to standard output. It bypasses the command's writer, which filters what it prints.
+func streamBackup(ctx context.Context, client *adminclient.Client, opts backup.Options) (*backup.Result, error) {
+	opts.Path = os.TempDir()
+	r, err := backup.Stream(ctx, client, opts, os.Stdout)
+	if backup.IsOfDestination(err) {
+		err = fmt.Errorf("%w\nThe backup is verified there before it goes to standard output. Set TMPDIR to change the place", err)
+	}
+	return r, err
+}
+
+func printBackup(w io.Writer, r *backup.Result, asJSON bool) error {
+	if asJSON {
+		return json.NewEncoder(w).Encode(r)
+	}
+
+	place := r.Path
+	if place == standardOutput {
+		place = "to standard output"
+	}
+	_, err := fmt.Fprintf(w, "saved %s: revision %d, %s, from %s\n", place, r.Revision, humanize.Bytes(uint64(r.Size)), r.Name)
 	return err
 }

@@ -51,6 +51,7 @@ func TestWrongCommandLineExitsWithUsageCode(t *testing.T) {
 		"dashboard --listen=nowhere":                          "host:port",
 		"trace --endpoints=a:1,b:2":                           "one member",
 		"backup":                                              "name one file",
+		"backup --keep=1 -":                                   "need a directory",
 		"backup --keep=-1 .":                                  "negative",
 		"trace --user=root":                                   "no password",
 		"elections sometimes":                                 "sometimes",

@@ -17,8 +17,9 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   resources:
-    # Eight databases at etcd's default quota, because the oldest is removed last.
-    requests: {storage: 20Gi}
+    # Seventeen databases at etcd's default quota: seven backups, the one being written,
+    # two doubtful ones, and the seven that stay from before a restore.
+    requests: {storage: 40Gi}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -32,6 +33,11 @@ spec:
     spec:
       activeDeadlineSeconds: 3600
       backoffLimit: 3
+      # A doubtful backup is saved and fails the job. Another attempt would settle nothing.
+      podFailurePolicy:
+        rules:
+          - action: FailJob
+            onExitCodes: {containerName: backup, operator: In, values: [3]}
       template:
         metadata:
           labels: {app: etcd-backup}

@@ -4,6 +4,7 @@ package clients
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -79,7 +80,10 @@ func TestBackupsHaveAllEarlierWritesDespiteFaultyMembers(t *testing.T) {
 	}
 }
 
-// BenchmarkBackup saves a database of 1 GB with raftdv and etcdctl in turn, and reports the ratio of their times.
+var otherTool = flag.String("other-raftdv", "", "the `path` of another raftdv, with which BenchmarkBackup compares this one")
+
+// BenchmarkBackup saves a database of 1 GB with raftdv, etcdctl and any -other-raftdv, and reports the ratios of their
+// times. The programs take turns at being the first.
 func BenchmarkBackup(b *testing.B) {
 	check := func(err error) {
 		b.Helper()
@@ -111,18 +115,28 @@ func BenchmarkBackup(b *testing.B) {
 		check(cmd.Run())
 		seconds = time.Since(began).Seconds()
 
-		b.Logf("%s: %.2f s, at most %d KiB", filepath.Base(program), seconds, cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)
+		b.Logf("%s: %.2f s, at most %d KiB", program, seconds, cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)
 		check(os.Remove(file))
 		return seconds
 	}
 
-	tool, etcdctl := build(cluster.Tool), build(cluster.Etcdctl)
-	var own, stock float64
-	for b.Loop() {
-		own += save(tool, "backup")
-		stock += save(etcdctl, "snapshot", "save")
+	commands := [][]string{{build(cluster.Tool), "backup"}, {build(cluster.Etcdctl), "snapshot", "save"}}
+	if *otherTool != "" {
+		commands = append(commands, []string{*otherTool, "backup"})
 	}
-	b.ReportMetric(own/stock, "time/etcdctl")
+
+	seconds := make([]float64, len(commands))
+	for round := 0; b.Loop(); round++ {
+		for turn := range commands {
+			i := (round + turn) % len(commands)
+			seconds[i] += save(commands[i][0], commands[i][1:]...)
+		}
+	}
+
+	b.ReportMetric(seconds[0]/seconds[1], "time/etcdctl")
+	if *otherTool != "" {
+		b.ReportMetric(seconds[0]/seconds[2], "time/other")
+	}
 }
 
 func sequenceKey(n int64) string { return fmt.Sprintf("sequence/%09d", n) }

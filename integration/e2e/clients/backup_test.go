@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -80,5 +81,14 @@ func TestBackupOfStockMemberWithTLSAndPassword(t *testing.T) {
 	r, err := runBackup(c.backupCommand("--user=root:secret", filepath.Join(dir, "backup.db")))
 	if err != nil || r.Revision != 2 || r.Name != c.Members()[0].Name {
 		t.Errorf("got the backup %+v and the error %v", r, err)
+	}
+
+	// Standard output has nothing but the file.
+	piped := c.backupCommand("--user=root:secret", "-")
+	piped.Env = append(piped.Env, "TMPDIR="+dir)
+	output, err := piped.Output()
+	c.check(err)
+	if end := len(output) - sha256.Size; end <= 0 || sha256.Sum256(output[:end]) != [sha256.Size]byte(output[end:]) {
+		t.Errorf("the output of %d bytes does not end with its SHA-256", len(output))
 	}
 }

@@ -21,7 +21,7 @@ const backupVolume = `apiVersion: v1
 kind: PersistentVolume
 metadata: {name: backup}
 spec:
-  capacity: {storage: 20Gi}
+  capacity: {storage: 40Gi}
   accessModes: [ReadWriteOnce]
   local: {path: /var/backups/etcd}
   nodeAffinity:

@@ -4,12 +4,13 @@ package etcddv
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
-	"regexp"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +21,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/ops/backupfile"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -384,6 +386,22 @@ func TestInitialCorruptionCheckStopsNoMemberBecauseOneIsUnfit(t *testing.T) {
 	}
 }
 
+// saveDoubtful makes a backup at a member that must be doubtful, and whose path must end with suffix. It returns that path.
+func (c *testCluster) saveDoubtful(m *cluster.Member, dir, suffix string) string {
+	c.t.Helper()
+	var messages strings.Builder
+	cmd := c.toolAt(m, "backup", "--json", "--keep=1", "--command-timeout="+poll.Timeout.String(), dir)
+	cmd.Stderr = &messages
+	output, err := cmd.Output()
+
+	var saved struct{ Path string }
+	_ = json.Unmarshal(output, &saved) // The path then stays empty.
+	if cmd.ProcessState.ExitCode() != backupfile.ExitDoubtful || !strings.HasSuffix(saved.Path, suffix) {
+		c.t.Fatalf("the backup returned %v, want a file *%s:\n%s%s", err, suffix, output, &messages)
+	}
+	return saved.Path
+}
+
 func TestOperatorOverrulesMajorityThatSharesWrongData(t *testing.T) {
 	c := startChecked(t)
 	right, wrong := c.Members()[0], c.Members()[1:]
@@ -406,10 +424,21 @@ func TestOperatorOverrulesMajorityThatSharesWrongData(t *testing.T) {
 
 	// A backup has the member's data, whichever endpoint it is given.
 	c.awaitFindings(right, status.DataDiverged)
-	output, err := c.toolAt(wrong[0], "backup", "--json", "--command-timeout="+poll.Timeout.String(), t.TempDir()).CombinedOutput()
-	if err != nil || !regexp.MustCompile(`"name":\s*"`+right.Name+`"`).Match(output) {
-		t.Errorf("the backup returned %v, want one of %s:\n%s", err, right.Name, output)
+	dir := t.TempDir()
+	fromRight := c.saveDoubtful(wrong[0], dir, ".overruled.doubtful.db")
+
+	// While the member is down, its peers still know of the overruling, and their data does not displace its own.
+	for _, m := range wrong {
+		poll.Until(t, m.Name+" knows of the overruling", func() bool { return len(c.state(m).DataCheck.OverruledPeers) > 0 })
 	}
+	right.Stop()
+	c.write(1, wrong...)
+	c.saveDoubtful(wrong[0], dir, "Z.doubtful.db")
+	last := c.saveDoubtful(wrong[0], dir, "Z.doubtful.db")
+	if files, _ := filepath.Glob(dir + "/*"); !slices.Equal(files, []string{fromRight, last}) {
+		t.Errorf("the backups %v remain, want %s and %s", files, fromRight, last)
+	}
+	c.check(right.Restart(t.Context()))
 
 	// The cluster is restored from the member's data.
 	backup, err := fault.SaveSnapshot(t.Context(), c.Cluster, right)
@@ -482,4 +511,8 @@ func TestMemberThatKeepsRecreatedKeyStaysFitBesideThoseThatLoseIt(t *testing.T) 
 	if got := c.state(right).DataCheck.Overruled; !slices.Equal(got, []status.DataCheckFault{status.DataDiverged}) {
 		t.Errorf("the status says that %v are overruled", got)
 	}
+
+	// Either side may have writes that the other lacks.
+	c.saveDoubtful(losers[0], t.TempDir(), ".overruled.doubtful.db")
+	poll.Until(t, "the member names those that differ", func() bool { return len(c.state(right).DataCheck.Different) == len(losers) })
 }

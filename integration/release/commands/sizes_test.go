@@ -119,6 +119,7 @@ var sizes = []size{
 	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
 	// an earlier raftdv-lab attack command writes these files
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/byzantine.evidence"},
+	{of: "raftdv backup - |", by: "make test-long"}, // integration/e2e/clients runs the whole pipeline
 	{of: "raftdv backup backup.db", add: clientFlags},
 	{of: "raftdv backup before.db", add: clientFlags},
 	{of: "raftdv evidence", add: clientFlags},

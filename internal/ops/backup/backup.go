@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/etcd/space"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/backupfile"
 	"github.com/raftdv/dv/internal/ops/survey"
@@ -22,8 +23,14 @@ type Options struct {
 	Keep int
 	// Survivor selects the member that has applied most, and needs no quorum. The backup may then lack acknowledged writes.
 	Survivor bool
-	// Progress, unless it is nil, is called for each part of a download.
-	Progress func(member string, received, total uint64)
+	// Rediscover looks for the cluster at the members that the latest backup in the directory Path lists, if no endpoint
+	// describes it.
+	Rediscover bool
+	// Progress, unless it is nil, is called often with numbers of bytes, and words such as "from m1".
+	Progress func(done, total uint64, what string)
+
+	// measure replaces space.FileSystemOf, unless it is nil.
+	measure func(path string) space.FileSystem
 }
 
 // A Result describes a backup that has been saved.
@@ -34,38 +41,89 @@ type Result struct {
 	Name     string          `json:"name"`
 	Revision int64           `json:"revision"`
 	Size     int64           `json:"size"`
-	// Warnings names the members that were passed over, and anything else that makes the backup doubtful.
+	// Doubt is empty unless the backup is doubtful. It then says why, and what would settle the doubt.
+	Doubt string `json:"doubt,omitempty"`
+	// Warnings names the members that were passed over, and anything else that the user should look at.
 	Warnings []string `json:"warnings,omitempty"`
+
+	trust backupfile.Trust
 }
 
-// A job is one call of Save.
+// A job is one call of Save or Stream.
 type job struct {
 	Options
-	client  *adminclient.Client
-	cluster *survey.Assessment
+	client    *adminclient.Client
+	collector *survey.Collector
+	cluster   *survey.Assessment
+
+	file    *backupfile.File
+	written bool // a download to file has begun
+	room    room
+
 	// passed says for each member that was ruled out or has failed why it has not given the backup.
 	passed []error
+	notes  []string // other warnings
 }
 
-// Save saves a backup of the cluster at the client's endpoints. If it fails, it has changed no file.
+// Save saves a backup of the cluster at the client's endpoints. If it fails, it has changed no backup. A doubtful
+// backup is no failure, but has another name than opts.Path, and replaces and prunes only doubtful ones.
 func Save(ctx context.Context, client *adminclient.Client, opts Options) (*Result, error) {
-	if info, err := os.Stat(opts.Path); opts.Keep > 0 && (err != nil || !info.IsDir()) {
-		return nil, fmt.Errorf("%w: --keep needs a directory, and %s is none: create it", backupfile.ErrInvalidPath, opts.Path)
+	var err error
+	switch {
+	case opts.Keep > 0:
+		err = requireDirectory("--keep", opts.Path)
+	case opts.Rediscover:
+		err = requireDirectory("--rediscover", opts.Path)
 	}
-
-	// A destination that cannot be written is reported before any member works for it.
-	dest, err := backupfile.Create(opts.Path)
 	if err != nil {
 		return nil, err
 	}
-	defer dest.Discard()
+
+	// A destination that cannot be written is reported before any member works for it.
+	file, err := backupfile.Create(opts.Path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Discard()
 
 	began := time.Now()
-	collector := survey.NewCollector(client)
-	j := &job{Options: opts, client: client, cluster: collector.Ask(ctx)}
-	collector.Close()
+	j := &job{Options: opts, client: client, file: file}
+	result, err := j.run(ctx)
+	if err != nil {
+		return nil, j.explainLackOfRoom(err)
+	}
 
-	result, err := j.downloadFromAny(ctx, dest)
+	label := backupfile.Label{Cluster: result.Cluster, Time: began, Trust: result.trust}
+	if result.Path, err = file.Publish(label); err != nil {
+		return nil, err
+	}
+	if opts.Keep > 0 {
+		for _, err := range backupfile.Prune(file.Dir(), label, result.Revision, opts.Keep) {
+			result.Warnings = append(result.Warnings, "kept an old backup: "+err.Error())
+		}
+	}
+	result.Warnings = append(result.Warnings, j.room.warnings()...)
+	return result, nil
+}
+
+func requireDirectory(feature, path string) error {
+	if info, err := os.Stat(path); err != nil || !info.IsDir() {
+		return fmt.Errorf("%w: %s needs a directory, and %s is none: create it", backupfile.ErrInvalidPath, feature, path)
+	}
+	return nil
+}
+
+// run leaves a verified backup in the closed file.
+func (j *job) run(ctx context.Context) (*Result, error) {
+	j.survey(ctx)
+	defer j.collector.Close()
+
+	if j.measure == nil {
+		j.measure = space.FileSystemOf
+	}
+	j.room = newRoom(j.file.Dir(), j.cluster.Members, j.measure)
+
+	result, err := j.downloadFromAny(ctx)
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("no backup was saved: %w", ctx.Err())
 	}
@@ -73,25 +131,19 @@ func Save(ctx context.Context, client *adminclient.Client, opts Options) (*Resul
 		return nil, err
 	}
 
-	if result.Path, err = dest.Publish(backupfile.Label{Cluster: result.Cluster, Time: began}); err != nil {
-		return nil, err
-	}
 	result.Warnings = j.warnings()
-	for _, err := range prune(dest.Dir(), opts.Keep, result) {
-		result.Warnings = append(result.Warnings, "kept an old backup: "+err.Error())
-	}
 	return result, nil
 }
 
 // downloadFromAny tries the candidates in turn.
-func (j *job) downloadFromAny(ctx context.Context, dest *backupfile.File) (*Result, error) {
+func (j *job) downloadFromAny(ctx context.Context) (*Result, error) {
 	candidates, err := j.candidates()
 	if err != nil {
 		return nil, err
 	}
 
 	for _, m := range candidates {
-		result, err := j.download(ctx, m, dest)
+		result, err := j.download(ctx, m)
 		if err == nil || wouldRecur(err) || ctx.Err() != nil {
 			return result, err
 		}
@@ -102,7 +154,34 @@ func (j *job) downloadFromAny(ctx context.Context, dest *backupfile.File) (*Resu
 
 // wouldRecur reports whether the next member would fail with err too.
 func wouldRecur(err error) bool {
-	return errors.Is(err, backupfile.ErrWrite) || errors.Is(err, adminclient.ErrLogin) || errors.Is(err, errNotRoot)
+	return IsOfDestination(err) || errors.Is(err, adminclient.ErrLogin) || errors.Is(err, errNotRoot)
+}
+
+// IsOfDestination reports whether an error of [Save] or [Stream] concerns Options.Path.
+func IsOfDestination(err error) bool {
+	return errors.Is(err, backupfile.ErrInvalidPath) || errors.Is(err, backupfile.ErrWrite) || errors.Is(err, errStarves)
+}
+
+// explainLackOfRoom adds to an error of the destination that it holds backups which Options.Keep never removes.
+func (j *job) explainLackOfRoom(err error) error {
+	if j.Keep == 0 || !IsOfDestination(err) {
+		return err
+	}
+
+	entries, _ := backupfile.List(j.file.Dir())
+	for _, e := range entries {
+		if e.Cluster != j.cluster.Cluster {
+			return fmt.Errorf("%w\n--keep does not remove the backups with another cluster ID, as from before a restore. "+
+				"Delete those that you no longer need, such as %s", err, e.Path)
+		}
+	}
+	return err
+}
+
+func (j *job) progress(done, total uint64, what string) {
+	if j.Progress != nil {
+		j.Progress(done, total, what)
+	}
 }
 
 func (j *job) pass(m *survey.Member, reason error) {
@@ -113,11 +192,13 @@ const copyAdvice = "start copies of the survivors, as in docs/operators/backup.m
 
 // advice says what to do when all candidates have failed.
 func (j *job) advice() string {
-	unconfirmed := func(err error) bool { return errors.Is(err, errNoQuorum) }
+	reasons := errors.Join(j.passed...)
 	switch {
+	case errors.Is(reasons, errNoLogin):
+		return "Restore the quorum, which a password needs. If a majority of the voters can never return, " + copyAdvice + "."
 	case j.Survivor:
 		return "Another survivor would lack more writes. Try again, or " + copyAdvice + "."
-	case slices.ContainsFunc(j.passed, unconfirmed):
+	case errors.Is(reasons, errNoQuorum):
 		return "Restore the quorum. If a majority of the voters can never return, pass --survivor, " +
 			"which saves the running member that lacks the fewest writes."
 	}
@@ -125,6 +206,7 @@ func (j *job) advice() string {
 }
 
 func (j *job) warnings() (texts []string) {
+	texts = j.notes
 	prefix := "passed over "
 	if j.Survivor {
 		prefix = "could not compare or save "

@@ -4,19 +4,18 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/survey"
-	"github.com/raftdv/dv/raftdv/status"
 )
 
 func TestBackupComesFromFirstFollowerThatGivesSoundOne(t *testing.T) {
@@ -31,7 +30,7 @@ func TestBackupComesFromFirstFollowerThatGivesSoundOne(t *testing.T) {
 		"flipped":  {func(m *fakeMember) { m.parts[2][4000] ^= 1 }, "SHA-256"},
 		"short":    {func(m *fakeMember) { m.parts = m.parts[:len(m.parts)-1] }, "SHA-256"},
 		"empty":    {func(m *fakeMember) { m.parts = nil }, "SHA-256"},
-		"stale":    {func(m *fakeMember) { m.setRevision(revision - 1); m.applied = revision }, "ends at revision 99"},
+		"stale":    {func(m *fakeMember) { m.setRevision(revision - 1); m.revision = revision }, "ends at revision 99"},
 		"dying": {func(m *fakeMember) {
 			m.parts = slices.Repeat(m.parts, 2) // The next member's file is shorter.
 			m.streamErr = rpctypes.ErrGRPCStopped
@@ -140,67 +139,89 @@ func TestSurvivorThatLacksMoreDoesNotStandIn(t *testing.T) {
 	c.wantFiles()
 }
 
-// jobOn returns a job for two running members, the first of which has the given state.
-func jobOn(state *status.Member) *job {
-	members := []*survey.Member{{State: state, Works: true}, {Works: true}}
-	members[0].Member = 1
-	members[1].Member = 2
-	return &job{client: new(adminclient.Client), cluster: &survey.Assessment{Members: members}}
+func TestSurvivorIsNotRecommendedIfItNeedsPassword(t *testing.T) {
+	c := newFakeCluster(t)
+	c.user = "root:secret"
+	for _, m := range c.members {
+		m.loginErr = rpctypes.ErrGRPCTimeout
+	}
+	_, err := c.save(t.Context(), Options{}, 1)
+	if wantText(t, err, copyAdvice); strings.Contains(err.Error(), "--survivor") {
+		t.Errorf("the error is %v", err)
+	}
+
+	// A certificate of root makes the password needless.
+	_, err = c.save(t.Context(), Options{Survivor: true}, 1)
+	must(t, err)
+
+	for _, m := range c.members {
+		m.streamErr = rpctypes.ErrGRPCPermissionDenied
+	}
+	_, err = c.save(t.Context(), Options{Survivor: true}, 1)
+	wantText(t, err, "which a password needs")
 }
 
-func TestFindingOfPeerRulesMemberOut(t *testing.T) {
-	for _, fault := range []status.DataCheckFault{status.DataDamaged, status.DataDiverged, status.DataUnfit, status.DataDisputed} {
-		j := jobOn(&status.Member{DataCheck: &status.DataCheck{Findings: []status.DataCheckFinding{{Member: 2, Fault: fault}}}})
-		reporter, named := j.cluster.Members[0], j.cluster.Members[1]
+func TestErrorOfDestinationNamesItAndEndsTheRun(t *testing.T) {
+	c := newFakeCluster(t)
+	lose := func(uint64, uint64, string) {
+		parts, _ := filepath.Glob(c.dir + "/*.part")
+		for _, part := range parts {
+			must(t, os.Remove(part))
+		}
+	}
 
-		// If no majority decides, either member may be right, and a backup is better than none.
-		if err := j.damageOf(named); (err == nil) != (fault == status.DataDisputed) {
-			t.Errorf("the damage of a member that is %s is %v", fault, err)
-		}
-		if j.damageOf(reporter) != nil || j.cost(reporter) >= j.cost(named) {
-			t.Errorf("the reporter of a member that is %s is not preferred", fault)
-		}
+	_, err := c.save(t.Context(), Options{Progress: lose}, 1, 2, 3)
+	wantText(t, err, "cannot write the backup to "+c.dir)
+	if n := c.snapshots.Load(); n != 1 {
+		t.Errorf("%d downloads have begun", n)
 	}
 }
 
-func TestOverruledDivergenceRulesMajorityOut(t *testing.T) {
-	diverged := []status.DataCheckFault{status.DataDiverged}
-	disputed := []status.DataCheckFault{status.DataDisputed}
-	for _, tt := range []struct {
-		name      string
-		faults    []status.DataCheckFault // of member 1
-		overruled []fabric.MemberID
-		want      []fabric.MemberID
-	}{
-		{name: "not overruled", faults: diverged, want: []fabric.MemberID{2, 3}},
-		{name: "overruled", faults: diverged, overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1}},
-		{name: "no divergence", overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1, 2, 3}},
-		{name: "all have kept a key", faults: diverged, overruled: []fabric.MemberID{1, 2, 3}, want: []fabric.MemberID{2, 3}},
-		{name: "damaged too", faults: append(diverged, status.DataDamaged), overruled: []fabric.MemberID{1}},
-		{name: "disputed", faults: disputed, overruled: []fabric.MemberID{1}, want: []fabric.MemberID{1}},
-	} {
-		j := &job{client: new(adminclient.Client), cluster: &survey.Assessment{Verdict: survey.Degraded}}
-		for id := fabric.MemberID(1); id <= 3; id++ {
-			check := new(status.DataCheck)
-			for _, fault := range tt.faults {
-				check.Findings = append(check.Findings, status.DataCheckFinding{Member: 1, Fault: fault})
-			}
-			if slices.Contains(tt.overruled, id) {
-				check.Overruled = diverged
-			}
+func TestStreamWritesOnlyVerifiedBackup(t *testing.T) {
+	c := newFakeCluster(t)
+	c.members[1].parts[2][4000] ^= 1
 
-			m := &survey.Member{State: &status.Member{DataCheck: check}, Works: true}
-			m.Member = id
-			m.Status = new(etcdserverpb.StatusResponse)
-			j.cluster.Members = append(j.cluster.Members, m)
-		}
-
-		members, err := j.candidates()
-		must(t, err)
-		if !slices.EqualFunc(members, tt.want, func(m *survey.Member, id fabric.MemberID) bool { return m.Member == id }) {
-			t.Errorf("%s: got %d candidates without %v, want the members %v", tt.name, len(members), j.passed, tt.want)
-		}
+	var output bytes.Buffer
+	r, err := Stream(t.Context(), c.client(2), Options{Path: c.dir}, &output)
+	must(t, err)
+	if r.Name != "m3" || !bytes.Equal(output.Bytes(), bytes.Join(c.members[2].parts, nil)) {
+		t.Errorf("got %+v, and an output of %d bytes that is not the snapshot of m3", r, output.Len())
 	}
+
+	for _, m := range c.members {
+		m.streamErr = rpctypes.ErrGRPCStopped
+	}
+	output.Reset()
+	if _, err := Stream(t.Context(), c.client(2), Options{Path: c.dir}, &output); err == nil || output.Len() > 0 {
+		t.Errorf("the error is %v, and the output has %d bytes", err, output.Len())
+	}
+	c.wantFiles()
+}
+
+func TestRediscoveryFindsOnlyClusterOfLatestBackup(t *testing.T) {
+	c := newFakeCluster(t)
+	opts := Options{Path: c.dir, Rediscover: true}
+	_, err := c.save(t.Context(), opts, 1)
+	must(t, err)
+
+	down, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	must(t, down.Close())
+	c.members[0].url = "http://" + down.Addr().String()
+
+	r, err := c.save(t.Context(), opts, 1)
+	must(t, err)
+	wantText(t, r.Warnings, "which the latest backup lists")
+
+	// Without the option, a directory that clusters share would yield a backup of the wrong one.
+	_, err = c.save(t.Context(), Options{Path: c.dir}, 1)
+	wantText(t, err, "no member answers")
+
+	for _, m := range c.members {
+		m.cluster++
+	}
+	_, err = c.save(t.Context(), opts, 1)
+	wantText(t, err, "no member answers")
 }
 
 func TestInterruptionLeavesEarlierFileAndNoOther(t *testing.T) {
@@ -209,7 +230,7 @@ func TestInterruptionLeavesEarlierFileAndNoOther(t *testing.T) {
 	must(t, os.WriteFile(path, []byte("earlier"), 0o600))
 
 	ctx, cancel := context.WithCancel(t.Context())
-	_, err := c.save(ctx, Options{Progress: func(string, uint64, uint64) { cancel() }}, 1)
+	_, err := c.save(ctx, Options{Progress: func(uint64, uint64, string) { cancel() }}, 1)
 	if content, _ := os.ReadFile(path); !errors.Is(err, context.Canceled) || string(content) != "earlier" {
 		t.Errorf("the error is %v, and the file has %d bytes", err, len(content))
 	}
@@ -235,7 +256,7 @@ func TestUnsuitableDestinationIsRefused(t *testing.T) {
 func TestKeepRemovesOnlyOldBackupsOfSameCluster(t *testing.T) {
 	c := newFakeCluster(t)
 	nameAt := func(cluster string, years int) string {
-		return namePrefix(cluster) + time.Now().AddDate(years, 0, 0).Format(nameLayout)
+		return "etcd-" + cluster + time.Now().AddDate(years, 0, 0).Format("-20060102T150405.000Z.db")
 	}
 	kept := []string{"backup.db", "etcd-c1-mine.db", nameAt("c2", -3), nameAt("c1", -1), nameAt("c1", +1)}
 	for _, name := range append([]string{nameAt("c1", -3), nameAt("c1", -2)}, kept...) {

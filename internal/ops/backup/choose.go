@@ -4,11 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/ops/backupfile"
 	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -20,10 +19,10 @@ func (j *job) candidates() (members []*survey.Member, err error) {
 	}
 
 	for _, m := range j.cluster.Members {
-		switch damage := j.damageOf(m); {
+		switch objection := j.data().objection(m); {
 		case m.Learner && !j.Survivor: // It serves no linearizable read.
-		case damage != nil:
-			j.pass(m, damage)
+		case objection != nil:
+			j.pass(m, objection)
 		case m.Status == nil:
 			j.pass(m, cmp.Or(m.Err, errors.New("it gives no status, as when it has started without a quorum")))
 		default:
@@ -33,10 +32,12 @@ func (j *job) candidates() (members []*survey.Member, err error) {
 
 	slices.SortStableFunc(members, func(x, y *survey.Member) int { return cmp.Compare(j.cost(x), j.cost(y)) })
 	if j.Survivor {
-		members = mostApplied(members)
+		members = j.bestSurvivors(members)
 	}
 	return members, nil
 }
+
+func (j *job) data() dataReport { return dataReport{j.cluster.Members} }
 
 // checkCluster returns an error if no member's backup would be what the user takes it for.
 func (j *job) checkCluster() error {
@@ -84,73 +85,18 @@ func knowsOfEarlyAnswers(m *survey.Member) bool {
 	return m.State != nil && (slices.Contains(m.State.ClusterFeatures, feature) || slices.ContainsFunc(m.State.Peers, peerHasIt))
 }
 
-// corruptAlarm matches an error in etcd's status that names a corrupt member.
-var corruptAlarm = regexp.MustCompile(`memberID:\s*(\d+)\s+alarm:\s*CORRUPT`)
-
-// damageOf returns an error if any member knows that the data of m is wrong.
-func (j *job) damageOf(m *survey.Member) error {
-	right := j.rightMinority()
-	if slices.Contains(right, m) && !j.isCalled(m, status.DataDamaged) {
-		return nil
-	}
-
-	for _, f := range j.findingsAbout(m) {
-		if f.Fault != status.DataDisputed {
-			return fmt.Errorf("the data check calls it %s", f.Fault)
-		}
-	}
-	if len(right) > 0 {
-		return fmt.Errorf("its data differs from that of %s, whose divergence is overruled", right[0].Label())
-	}
-
-	for _, reporter := range j.cluster.Members {
-		for _, text := range reporter.Status.GetErrors() {
-			if match := corruptAlarm.FindStringSubmatch(text); match != nil && match[1] == strconv.FormatUint(uint64(m.Member), 10) {
-				return errors.New("etcd has raised its alarm CORRUPT")
-			}
-		}
-	}
-	return nil
-}
-
-// rightMinority returns the voters whose divergence is overruled, which declares the others' data wrong.
-// It returns none if a voter that has not diverged is overruled too, as all are that have kept a recreated key.
-func (j *job) rightMinority() (members []*survey.Member) {
-	for _, m := range j.cluster.Members {
-		if m.Learner || m.State == nil || m.State.DataCheck == nil ||
-			!slices.Contains(m.State.DataCheck.Overruled, status.DataDiverged) {
-			continue
-		}
-
-		if !j.isCalled(m, status.DataDiverged) && !j.isCalled(m, status.DataDisputed) {
-			return nil
-		}
-		members = append(members, m)
-	}
-	return members
-}
-
-func (j *job) isCalled(m *survey.Member, fault status.DataCheckFault) bool {
-	return slices.ContainsFunc(j.findingsAbout(m), func(f status.DataCheckFinding) bool { return f.Fault == fault })
-}
-
-func (j *job) findingsAbout(m *survey.Member) (findings []status.DataCheckFinding) {
-	for _, reporter := range j.cluster.Members {
-		if reporter.State != nil && reporter.State.DataCheck != nil {
-			findings = append(findings, reporter.State.DataCheck.Findings...)
-		}
-	}
-	return slices.DeleteFunc(findings, func(f status.DataCheckFinding) bool { return f.Member != m.Member })
-}
-
 // cost ranks the members. Each drawback outweighs all those after it.
 func (j *job) cost(m *survey.Member) (cost int) {
+	data := j.data()
 	drawbacks := []bool{
+		!data.isOverruled(m),
+		data.doubtAbout(m).trust != backupfile.Sound,
 		!m.Works,
-		len(j.findingsAbout(m)) > 0,
+		data.isCalled(m, status.DataDiverged) || data.isCalled(m, status.DataDisputed),
 		m.Impaired,
 		!slices.Contains(j.client.Endpoints, j.endpointOf(m)),
 		m.Member == j.cluster.Leader,
+		checkOf(m) == nil,
 	}
 	for _, applies := range drawbacks {
 		cost *= 2
@@ -172,8 +118,13 @@ func (j *job) endpointOf(m *survey.Member) string {
 	return m.Endpoint
 }
 
-// mostApplied returns the members that share the highest applied index.
-func mostApplied(members []*survey.Member) []*survey.Member {
+// bestSurvivors returns the members that share the highest applied index. If an overruled member has other data than
+// the rest, only the overruled ones count.
+func (j *job) bestSurvivors(members []*survey.Member) []*survey.Member {
+	if data := j.data(); data.votersDiffer() && slices.ContainsFunc(members, data.isOverruled) {
+		members = slices.DeleteFunc(members, func(m *survey.Member) bool { return !data.isOverruled(m) })
+	}
+
 	var highest uint64
 	for _, m := range members {
 		highest = max(highest, m.Status.GetRaftAppliedIndex())

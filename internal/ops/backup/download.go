@@ -8,133 +8,137 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
+	"io/fs"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	grpcstatus "google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/backupfile"
 	"github.com/raftdv/dv/internal/ops/dbdiff"
 	"github.com/raftdv/dv/internal/ops/survey"
 )
 
-const (
-	// silenceTimeouts is for how many of the client's timeouts a download may stall. A member must first sync its
-	// database, and starting anew elsewhere wastes what has been received.
-	silenceTimeouts = 6
-	// rereadInterval is the pause before a read is repeated that an election has ended.
-	rereadInterval = 50 * time.Millisecond
-)
+// silenceTimeouts is for how many of the client's timeouts a download may stall. A member must first sync its
+// database, and starting anew elsewhere wastes what has been received.
+const silenceTimeouts = 6
 
-var (
-	errNoQuorum = errors.New("no quorum has confirmed that it is current")
-	errNotRoot  = errors.New("pass a --user with the role root")
-)
-
-// download replaces the content of dest with a verified snapshot from the endpoint of m.
-func (j *job) download(ctx context.Context, m *survey.Member, dest *backupfile.File) (*Result, error) {
-	conn, err := j.client.Dial(j.endpointOf(m))
+// download replaces the content of the file with a verified snapshot from the endpoint of a candidate, and closes it.
+func (j *job) download(ctx context.Context, candidate *survey.Member) (*Result, error) {
+	conn, err := j.client.Dial(j.endpointOf(candidate))
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
 
-	token, header, err := j.prepare(ctx, conn)
-	if err != nil {
-		return nil, err
-	}
-	if m, err = j.sender(header); err != nil {
-		return nil, err
-	}
-
-	if err := dest.Reset(); err != nil {
-		return nil, err
-	}
-	size, err := j.receive(adminclient.WithToken(ctx, token), conn, m, dest)
-	if err != nil {
+	// A survivor that has answered the survey may need no password.
+	token, err := j.login(ctx, conn)
+	tryWithout := j.Survivor && errors.Is(err, errNoLogin)
+	if err != nil && !tryWithout {
 		return nil, err
 	}
 
-	if err := dest.Close(); err != nil {
-		return nil, err
+	p, size, err := j.fetch(adminclient.WithToken(ctx, token), conn, candidate)
+	if tryWithout && errors.Is(err, errNotRoot) {
+		return nil, errNoLogin
 	}
-
-	// A proxy may have passed the read to one member, and the download to another.
-	file, err := dbdiff.Describe(dest.PartialPath())
 	if err != nil {
 		return nil, err
 	}
-	if file.Revision < header.GetRevision() {
-		return nil, fmt.Errorf("its snapshot ends at revision %d, although it has reported revision %d: "+
-			"pass the members' own URLs, not that of a proxy", file.Revision, header.GetRevision())
+
+	// A difference may have come to light during the download.
+	var later *survey.Assessment
+	var asking sync.WaitGroup
+	asking.Go(func() { later = j.collector.Observe(ctx) })
+	file, err := j.closeFile()
+	asking.Wait()
+
+	if err != nil {
+		return nil, err
 	}
-	return &Result{Cluster: j.cluster.Cluster, Member: m.Member, Name: m.Label(), Revision: file.Revision, Size: size}, nil
+	if err := p.check(file); err != nil {
+		return nil, err
+	}
+
+	d := cmp.Or(j.doubtAt(p), j.laterDoubt(later, p.member))
+	return &Result{
+		Cluster:  j.cluster.Cluster,
+		Member:   p.member.Member,
+		Name:     p.member.Label(),
+		Revision: file.Revision,
+		Size:     size,
+		Doubt:    d.text,
+		trust:    d.trust,
+	}, nil
 }
 
-// prepare logs in, and waits until the member has applied all acknowledged writes, unless it is a survivor. It returns the
-// header of that read.
-func (j *job) prepare(ctx context.Context, conn *grpc.ClientConn) (token string, _ *pb.ResponseHeader, err error) {
-	ctx, cancel := context.WithTimeout(ctx, j.client.Timeout)
-	defer cancel()
-
-	if token, err = j.client.Login(ctx, conn); err != nil {
-		return "", nil, explain(err)
+// fetch writes a snapshot to the file. It returns the position that the snapshot should have, and its size.
+func (j *job) fetch(ctx context.Context, conn *grpc.ClientConn, candidate *survey.Member) (position, int64, error) {
+	p, err := j.await(ctx, conn, candidate)
+	if err != nil {
+		return p, 0, err
 	}
-	ctx = adminclient.WithToken(ctx, token)
 
-	request := &pb.RangeRequest{Key: []byte{0}, CountOnly: true, Serializable: j.Survivor}
-	for {
-		response, err := pb.NewKVClient(conn).Range(ctx, request)
-		if !isElection(err) || !chans.Await(ctx, time.After(rereadInterval)) {
-			return token, response.GetHeader(), explain(err)
+	if j.written {
+		if err := j.file.Reset(); err != nil {
+			return p, 0, err
 		}
 	}
+	j.written = true
+
+	size, err := j.receive(ctx, conn, p.member)
+	return p, size, err
 }
 
-func isElection(err error) bool {
-	err = rpctypes.Error(err)
-	return errors.Is(err, rpctypes.ErrLeaderChanged) || errors.Is(err, rpctypes.ErrNoLeader)
-}
-
-// explain converts an error of a login or a read.
-func explain(err error) error {
-	timedOut := grpcstatus.Code(err) == codes.DeadlineExceeded || errors.Is(rpctypes.Error(err), rpctypes.ErrTimeout)
-	if timedOut || isElection(err) {
-		return errNoQuorum
+// closeFile closes the file, and then reads its description, which a mounted bucket permits no earlier.
+func (j *job) closeFile() (dbdiff.File, error) {
+	if err := j.file.Close(); err != nil {
+		return dbdiff.File{}, err
 	}
-	return plain(err)
-}
 
-// plain removes the code from an error of gRPC.
-func plain(err error) error {
-	s, ok := grpcstatus.FromError(err)
-	switch {
-	case err == nil || !ok:
-		return err
-	case s.Code() == codes.PermissionDenied, errors.Is(rpctypes.Error(err), rpctypes.ErrUserEmpty):
-		return fmt.Errorf("%s: %w", s.Message(), errNotRoot)
+	file, err := dbdiff.Describe(j.file.PartialPath())
+	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
+		err = fmt.Errorf("%w to %s, because it cannot be read back: %w: check that file system, or name another destination",
+			backupfile.ErrWrite, j.file.Dir(), err)
 	}
-	return errors.New(s.Message())
+	return file, err
 }
 
-// sender returns the member that has answered. Behind a load balancer, that need not be the one that was surveyed there.
-func (j *job) sender(h *pb.ResponseHeader) (*survey.Member, error) {
-	m := j.cluster.Member(fabric.MemberID(h.GetMemberId()))
-	if m == nil || strconv.FormatUint(h.GetClusterId(), 16) != j.cluster.Cluster {
-		return nil, fmt.Errorf("member %x of cluster %x has answered: %w", h.GetMemberId(), h.GetClusterId(), survey.ErrOtherCluster)
+// doubtAt returns the doubt about a snapshot from the connection on which the position was found.
+func (j *job) doubtAt(p position) doubt {
+	if p.balanced && j.data().hasWorseSource(p.member) {
+		return doubt{
+			trust: backupfile.Doubtful,
+			text:  "a balancer may have taken it from a member with wrong data. To settle that, " + proxyAdvice,
+		}
 	}
-	return m, j.damageOf(m)
+	return j.data().doubtAbout(p.member)
 }
 
-// receive copies a snapshot to w, and returns its size. The last part is the SHA-256 of the others.
-func (j *job) receive(ctx context.Context, conn *grpc.ClientConn, m *survey.Member, w io.Writer) (size int64, err error) {
+// laterDoubt returns the doubt that a later survey casts on a backup from source.
+func (j *job) laterDoubt(later *survey.Assessment, source *survey.Member) doubt {
+	m := later.Member(source.Member)
+	if m == nil || later.Cluster != j.cluster.Cluster {
+		return doubt{}
+	}
+
+	// The source may be slow to answer now, which says nothing about its data.
+	m.State = cmp.Or(m.State, source.State)
+
+	data := dataReport{later.Members}
+	if err := data.objection(m); err != nil {
+		return doubt{
+			trust: backupfile.Doubtful,
+			text:  fmt.Sprintf("it is from %s, and now %v. To settle that, repeat the backup", m.Label(), err),
+		}
+	}
+	return data.doubtAbout(m)
+}
+
+// receive copies a snapshot to the file, and returns its size. The last part is the SHA-256 of the others.
+func (j *job) receive(ctx context.Context, conn *grpc.ClientConn, m *survey.Member) (size int64, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	limit := silenceTimeouts * j.client.Timeout
@@ -147,6 +151,7 @@ func (j *job) receive(ctx context.Context, conn *grpc.ClientConn, m *survey.Memb
 	}
 
 	hash := sha256.New()
+	origin := "from " + m.Label()
 	var last []byte
 	for {
 		part, err := stream.Recv()
@@ -160,13 +165,11 @@ func (j *job) receive(ctx context.Context, conn *grpc.ClientConn, m *survey.Memb
 		silence.Stop() // A slow destination is not the member's fault.
 		hash.Write(last)
 		last = part.GetBlob()
-		if _, err := w.Write(last); err != nil {
+		if err := j.store(part, size); err != nil {
 			return 0, err
 		}
 		size += int64(len(last))
-		if j.Progress != nil {
-			j.Progress(m.Label(), uint64(size), uint64(size)+part.GetRemainingBytes())
-		}
+		j.progress(uint64(size), uint64(size)+part.GetRemainingBytes(), origin)
 		silence.Reset(limit)
 	}
 
@@ -174,4 +177,21 @@ func (j *job) receive(ctx context.Context, conn *grpc.ClientConn, m *survey.Memb
 		return 0, errors.New("its snapshot does not match its SHA-256: check the memory of both machines, and any proxy")
 	}
 	return size, nil
+}
+
+// store writes the part of a snapshot that begins at an offset, unless that would starve a member.
+func (j *job) store(part *pb.SnapshotResponse, offset int64) (err error) {
+	blob := part.GetBlob()
+	switch end := offset + int64(len(blob)); {
+	case offset == 0:
+		err = j.room.check(uint64(end) + part.GetRemainingBytes())
+	case offset/measureAfter != end/measureAfter:
+		// A file system may have allocated the rest already, so that must not be counted again.
+		err = j.room.check(0)
+	}
+
+	if err == nil {
+		_, err = j.file.Write(blob)
+	}
+	return err
 }

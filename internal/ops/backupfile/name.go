@@ -54,6 +54,23 @@ func (l Label) name(chosen string) string {
 	return strings.TrimSuffix(chosen, extension) + l.Trust.mark() + extension
 }
 
+// parseName returns the label from which a name was made, if it was.
+func parseName(name string) (label Label, ok bool) {
+	cluster, rest, _ := strings.Cut(strings.TrimPrefix(name, "etcd-"), "-")
+	when, err := time.Parse(timeLayout, rest[:min(len(rest), len(timeLayout))])
+	if err != nil {
+		return Label{}, false
+	}
+
+	for _, trust := range []Trust{Sound, Doubtful, Overruled} {
+		label = Label{Cluster: cluster, Time: when, Trust: trust}
+		if label.name("") == name {
+			return label, true
+		}
+	}
+	return Label{}, false
+}
+
 // IsDoubtful reports whether the name of the file at path says that the backup is doubtful.
 func IsDoubtful(path string) bool {
 	return strings.Contains(filepath.Base(path)+".", Doubtful.mark()+".")
