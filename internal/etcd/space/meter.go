@@ -1,30 +1,23 @@
 package space
 
 import (
-	"context"
 	"path/filepath"
-	"sync"
-	"time"
 
-	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/base/patient"
 	"github.com/raftdv/dv/raftdv/status"
 )
-
-// patience is how long after the start of a measurement its callers wait for it. A file system normally answers
-// from memory, but one that is remote or implemented in user space can hang.
-const patience = 250 * time.Millisecond
 
 // A Meter measures the free space of a member's directories on request, and so costs an idle member nothing. It is
 // safe for concurrent use.
 type Meter struct {
-	data, wal directory
+	data, wal patient.Probe[usage]
 }
 
 // NewMeter returns a meter for the directories of the database and the WAL.
 func NewMeter(dataDir, walDir string) *Meter {
 	return &Meter{
-		data: directory{measure: func() usage { return usage{FileSystem: FileSystemOf(dataDir)} }},
-		wal:  directory{measure: func() usage { return measureWAL(walDir) }},
+		data: patient.Probe[usage]{Measure: func() usage { return usage{FileSystem: FileSystemOf(dataDir)} }},
+		wal:  patient.Probe[usage]{Measure: func() usage { return measureWAL(walDir) }},
 	}
 }
 
@@ -43,11 +36,11 @@ func measureWAL(dir string) usage {
 // Read returns the present free space. It omits a directory that takes longer than a quarter of a second, and no
 // later call waits for that directory until it has answered.
 func (m *Meter) Read() *status.Space {
-	data := m.data.begin()
-	wal := m.wal.begin()
+	data := m.data.Begin()
+	wal := m.wal.Begin()
 
-	ofData := data.await()
-	ofWAL := wal.await()
+	ofData := data.Await()
+	ofWAL := wal.Await()
 	return &status.Space{
 		DataFree:       ofData.Free,
 		WALFree:        ofWAL.Free,
@@ -57,46 +50,4 @@ func (m *Meter) Read() *status.Space {
 		DataFileSystem: ofData.ID,
 		WALFileSystem:  ofWAL.ID,
 	}
-}
-
-// A directory runs one measurement at a time, so a disk that hangs holds up a single goroutine.
-type directory struct {
-	measure func() usage
-
-	mu   sync.Mutex // guards last
-	last *measurement
-}
-
-// A measurement's result is valid once done is closed.
-type measurement struct {
-	deadline time.Time
-	done     chan struct{}
-	result   usage
-}
-
-// begin returns the running measurement, or else starts one.
-func (d *directory) begin() *measurement {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	if d.last == nil || chans.IsClosed(d.last.done) {
-		m := &measurement{deadline: time.Now().Add(patience), done: make(chan struct{})}
-		d.last = m
-		go func() {
-			defer close(m.done)
-			m.result = d.measure()
-		}()
-	}
-	return d.last
-}
-
-func (m *measurement) await() usage {
-	ctx, cancel := context.WithDeadline(context.Background(), m.deadline)
-	defer cancel()
-
-	// The wait for the other directory may have used up the time.
-	if chans.Await(ctx, m.done) || chans.IsClosed(m.done) {
-		return m.result
-	}
-	return usage{}
 }

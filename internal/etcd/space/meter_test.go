@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/patient"
 )
 
 func TestHungDiskDelaysOneReadAndHidesOnlyItsDirectory(t *testing.T) {
@@ -18,14 +20,14 @@ func TestHungDiskDelaysOneReadAndHidesOnlyItsDirectory(t *testing.T) {
 		var calls atomic.Uint64
 
 		var m Meter
-		m.wal.measure = func() usage { return usage{Free: new(uint64(7))} }
-		m.data.measure = func() usage {
+		m.wal.Measure = func() usage { return usage{Free: new(uint64(7))} }
+		m.data.Measure = func() usage {
 			n := calls.Add(1)
 			<-resume
 			return usage{Free: &n}
 		}
 
-		for _, want := range []time.Duration{patience, 0, 0} {
+		for _, want := range []time.Duration{patient.Patience, 0, 0} {
 			began := time.Now()
 			if s := m.Read(); s.DataFree != nil || time.Since(began) != want {
 				t.Errorf("Read took %v and returned %+v, want %v and no space for the data", time.Since(began), s, want)
