@@ -15,20 +15,22 @@ import (
 // startMetrics creates the transport's metrics and registers them with Config.Registerer.
 func (t *Transport) startMetrics() error {
 	m, err := metrics.New(metrics.Config{
-		Registry:    t.cfg.Registerer,
-		WithoutEtcd: !t.inEtcd(),
-		Local:       t.self(),
-		Fabrics:     network.KnownFabrics(),
-		Links:       netstatus.LinkSource(t.ports.list),
-		Health:      t.healthMetrics,
-		Elections:   t.electionMetrics,
-		Placement:   t.placementMetrics,
-		Order:       t.orderMetrics,
-		Disks:       t.rollbacks.stats,
-		DataCheck:   t.dataCheck.describe,
-		Audit:       t.audit.Status,
-		Space:       t.cfg.Space,
-		Twin:        t.cfg.Twin,
+		Registry:     t.cfg.Registerer,
+		WithoutEtcd:  !t.inEtcd(),
+		Local:        t.self(),
+		Fabrics:      network.KnownFabrics(),
+		Links:        netstatus.LinkSource(t.ports.list),
+		Health:       t.healthMetrics,
+		Elections:    t.electionMetrics,
+		Placement:    t.placementMetrics,
+		Order:        t.orderMetrics,
+		Disks:        t.rollbacks.stats,
+		DataCheck:    t.dataCheck.describe,
+		Audit:        t.audit.Status,
+		Space:        t.cfg.Space,
+		Twin:         t.cfg.Twin,
+		Certificates: t.cfg.Certificates,
+		Downloads:    t.cfg.Downloads,
 	})
 	t.metrics = m
 

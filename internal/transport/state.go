@@ -31,6 +31,12 @@ func (t *Transport) State() status.Member {
 	if t.cfg.Twin != nil {
 		s.Twin = t.cfg.Twin()
 	}
+	if t.cfg.Certificates != nil {
+		s.Certificates = t.cfg.Certificates()
+	}
+	if t.cfg.Downloads != nil {
+		s.Downloads = t.cfg.Downloads()
+	}
 
 	peers := t.peers.all()
 	routes := make([]reach.Status, len(peers))

@@ -201,7 +201,8 @@ func (c Cause) Advice() string {
 			"Do not restart this member: without a quorum, it would answer no client. " +
 			"If a majority can never return, follow the runbook to recover from the lost quorum."
 	case Defragmenting:
-		return "Wait for it to finish before you defragment or stop another member."
+		return "Wait for it to finish before you defragment or stop another member. " +
+			"If it lasts, look for a backup that has stalled: it waits for every download of a snapshot from this member."
 	case DiskHung:
 		return "Check the volume that holds the member's data, and the kernel log of its host."
 	case DamagedData:

@@ -50,6 +50,10 @@ type Member struct {
 	Audit *Audit `json:"audit,omitempty"`
 	// Space is nil unless the member is an etcd member.
 	Space *Space `json:"space,omitempty"`
+	// Certificates is empty unless the member is an etcd member that uses TLS.
+	Certificates []Certificate `json:"certificates,omitempty"`
+	// Downloads lists up to 16 snapshots that an etcd member is sending to clients, the longest wait first.
+	Downloads []Download `json:"downloads,omitempty"`
 	// Twin is nil unless the member is an empty twin.
 	Twin  *Twin  `json:"twin,omitempty"`
 	Peers []Peer `json:"peers"`

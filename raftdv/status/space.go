@@ -10,6 +10,9 @@ type Space struct {
 	// WALReserved is the space that etcd has allocated for its next WAL segment. It is not part of WALFree. A member
 	// releases it when it stops, and allocates it again when it starts.
 	WALReserved uint64 `json:"wal_reserved_bytes,omitempty"`
+	// WALSegmentFailed is set if etcd has failed to allocate its next WAL segment. It does not try again, so it exits
+	// when the present one is full, unless it is restarted first.
+	WALSegmentFailed bool `json:"wal_segment_failed,omitempty"`
 	// DataFreeInodes and WALFreeInodes are the numbers of files that can still be created.
 	DataFreeInodes *uint64 `json:"data_free_inodes,omitempty"`
 	WALFreeInodes  *uint64 `json:"wal_free_inodes,omitempty"`

@@ -1,6 +1,7 @@
 package testcert
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -20,6 +21,8 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
+
+var validFrom = time.Date(1999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 // An Authority is a certificate authority. It is safe for concurrent use.
 type Authority struct {
@@ -48,6 +51,13 @@ func (a *Authority) Intermediate(name string) *Authority {
 // IntermediateWithKey is like [Authority.Intermediate], but gives the new authority the given private key.
 func (a *Authority) IntermediateWithKey(name string, key crypto.Signer) *Authority {
 	return &Authority{Certificate: a.sign(authorityTemplate(name), key), key: key, parent: a}
+}
+
+// Until returns an authority with the same name and key as a, whose certificate expires at the given time.
+func (a *Authority) Until(notAfter time.Time) *Authority {
+	template := authorityTemplate(a.Certificate.Subject.CommonName)
+	template.NotAfter = notAfter
+	return &Authority{Certificate: cmp.Or(a.parent, a).sign(template, a.key), key: a.key, parent: a.parent}
 }
 
 // Pool returns a new pool that contains only the authority's certificate.
@@ -167,23 +177,29 @@ func (a *Authority) Revoke(tb testing.TB, revoked ...transport.TLSInfo) string {
 	return path
 }
 
-// Expire replaces the certificate file of a configuration that [Authority.WriteFiles] has returned. The new
-// certificate has the same key and subject, but its validity has ended a day after it began.
+// Expire is like [Authority.Reissue] for a validity that has ended a day after it began.
 func (a *Authority) Expire(info transport.TLSInfo) error {
+	return a.Reissue(info, validFrom, validFrom.AddDate(0, 0, 1))
+}
+
+// Reissue replaces the certificate file of a configuration that [Authority.WriteFiles] has returned. The new
+// certificate has the same key and subject, and the given period of validity.
+func (a *Authority) Reissue(info transport.TLSInfo, notBefore, notAfter time.Time) error {
 	pair, err := tls.LoadX509KeyPair(info.CertFile, info.KeyFile)
 	if err != nil {
 		return err
 	}
 
 	leaf := pair.Leaf
-	leaf.NotAfter = leaf.NotBefore.AddDate(0, 0, 1)
+	leaf.NotBefore = notBefore
+	leaf.NotAfter = notAfter
 	pair.Certificate[0] = must(x509.CreateCertificate(rand.Reader, leaf, a.Certificate, leaf.PublicKey, a.key))
 	return writePEM(info.CertFile, "CERTIFICATE", pair.Certificate...)
 }
 
 // sign completes the template's validity period, and returns it as a certificate for the subject's key.
 func (a *Authority) sign(template *x509.Certificate, subject crypto.Signer) *x509.Certificate {
-	template.NotBefore = time.Date(1999, time.January, 1, 0, 0, 0, 0, time.UTC)
+	template.NotBefore = validFrom
 	if template.NotAfter.IsZero() {
 		template.NotAfter = time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
 	}

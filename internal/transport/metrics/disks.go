@@ -23,6 +23,11 @@ var (
 	descDiskFree = diskFamilies.gauge("disk_free_bytes",
 		"Free space for an etcd member's database (data) and for its WAL (wal). Absent while it is unknown.",
 		"directory")
+	descDiskFreeInodes = diskFamilies.gauge("disk_free_inodes",
+		"Number of files that can still be created for an etcd member's database (data) and WAL (wal). Absent if unknown.",
+		"directory")
+	descWALSegmentFailed = diskFamilies.gauge("disk_wal_segment_failed",
+		"1 if an etcd member has failed to allocate its next WAL segment, and will exit unless it is restarted.")
 	descWALReserved = diskFamilies.gauge("disk_wal_reserved_bytes",
 		"Space that an etcd member has allocated for its next WAL segment, and releases when it stops.")
 	descEmptyTwin = diskFamilies.gauge("empty_twin",
@@ -58,11 +63,17 @@ func (m *Transport) collectSpace(e emitter) {
 
 	s := m.cfg.Space()
 	e.count(descWALReserved, s.WALReserved)
-	for directory, free := range map[string]*uint64{"data": s.DataFree, "wal": s.WALFree} {
+	e.flag(descWALSegmentFailed, s.WALSegmentFailed)
+
+	countKnown := func(f *family, free *uint64, directory string) {
 		if free != nil {
-			e.count(descDiskFree, *free, directory)
+			e.count(f, *free, directory)
 		}
 	}
+	countKnown(descDiskFree, s.DataFree, "data")
+	countKnown(descDiskFree, s.WALFree, "wal")
+	countKnown(descDiskFreeInodes, s.DataFreeInodes, "data")
+	countKnown(descDiskFreeInodes, s.WALFreeInodes, "wal")
 }
 
 func (m *Transport) collectTwin(e emitter) {

@@ -36,8 +36,10 @@ type Config struct {
 	Audit     func() (_ *status.Audit, members []fabric.MemberID)
 
 	// These sources are nil unless the member is an etcd member.
-	Space func() *status.Space
-	Twin  func() *status.Twin
+	Space        func() *status.Space
+	Twin         func() *status.Twin
+	Certificates func() []status.Certificate
+	Downloads    func() []status.Download
 }
 
 // Transport holds the metrics of one transport. The per-peer counters are plain atomics that are read
@@ -66,7 +68,7 @@ func New(cfg Config) (*Transport, error) {
 	local := cfg.Local.String()
 	catalogs := []catalog{
 		peerFamilies, healthFamilies, electionFamilies, placementFamilies,
-		orderFamilies, diskFamilies, dataCheckFamilies, auditFamilies,
+		orderFamilies, diskFamilies, dataCheckFamilies, auditFamilies, connectionFamilies,
 	}
 	m := &Transport{
 		cfg:        cfg,
@@ -152,6 +154,8 @@ func (m *Transport) Collect(ch chan<- prometheus.Metric) {
 	m.collectDisks(e, health)
 	m.collectSpace(e)
 	m.collectTwin(e)
+	m.collectCertificates(e)
+	m.collectDownloads(e)
 	m.collectDataCheck(e)
 	m.collectAudit(e)
 	for _, p := range m.currentPeers() {

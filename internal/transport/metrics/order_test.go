@@ -71,8 +71,14 @@ func TestDiskMetricsAreExported(t *testing.T) {
 		Links:    func(func(string, fabric.StatsReporter)) {},
 		Disks:    disks,
 		Health:   func() *status.Health { return &status.Health{Members: []status.MemberHealth{{Member: 3, Name: "m3"}}} },
-		Space:    func() *status.Space { return &status.Space{WALFree: new(uint64(0))} },
-		Twin:     func() *status.Twin { return new(status.Twin) },
+		Space: func() *status.Space {
+			return &status.Space{WALFree: new(uint64(0)), DataFreeInodes: new(uint64(7)), WALSegmentFailed: true}
+		},
+		Twin: func() *status.Twin { return new(status.Twin) },
+		Certificates: func() []status.Certificate {
+			return []status.Certificate{{Flag: "cert-file", Subject: "CN=m1", Lifetime: 100, Remaining: -1}}
+		},
+		Downloads: func() []status.Download { return []status.Download{{Wait: 2500}, {Wait: 1}} },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -80,6 +86,10 @@ func TestDiskMetricsAreExported(t *testing.T) {
 	defer m.Close()
 	text := scrape(t, reg)
 	for _, want := range []string{
+		`raftdv_disk_free_inodes{directory="data",local="1"} 7`, `raftdv_disk_wal_segment_failed{local="1"} 1`,
+		`raftdv_certificate_remaining_seconds{flag="cert-file",local="1",subject="CN=m1"} -1`,
+		`raftdv_certificate_lifetime_seconds{flag="cert-file",local="1",subject="CN=m1"} 100`,
+		`raftdv_download_wait_seconds{local="1"} 2.5`,
 		`raftdv_disk_rollbacks_total{local="1",member="1"} 0`, `raftdv_disk_rollbacks_total{local="1",member="2"} 3`,
 		`raftdv_disk_lost_entries{local="1",member="2"} 101`,
 		`raftdv_disk_unrecovered{local="1",member="1"} 0`,
@@ -92,7 +102,7 @@ func TestDiskMetricsAreExported(t *testing.T) {
 			t.Errorf("%s is missing", want)
 		}
 	}
-	if strings.Contains(text, `directory="data"`) {
+	if strings.Contains(text, `bytes{directory="data"`) {
 		t.Error("unknown space is exported")
 	}
 }
