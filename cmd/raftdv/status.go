@@ -56,10 +56,11 @@ etcd-dv, stock etcd, or a mixture, or be raftdv.Nodes.
 The exit status is 0 if the cluster is healthy, 3 if it is degraded, 4 if it is
 unavailable, 1 if status could not find out, and 64 if the command line is wrong.
 With --ok-to-stop, it is 0 if the other voters include a majority that works and is
-directly connected, and otherwise 1. What status cannot establish counts as no. It is also
-1 if the member is known to lack the connections or the disk space for its return. The
-answer may miss a fault of the last ten seconds. It holds for one member at a time. With
---wait, a stock member notices only cuts of five seconds, and the command may outlast --wait.
+directly connected, and otherwise 1. A voter that is about to exit for lack of disk space
+does not count, and what status cannot establish counts as no. It is also 1 if the member
+is known to lack the connections or the disk space for its return. The answer may miss a
+fault of the last ten seconds. It holds for one member at a time. With --wait, a stock
+member notices only cuts of five seconds, and the command may outlast --wait.
 
 One endpoint is enough. After the first answer, status waits for the other members for a
 fifth of the timeout. Pass the endpoints of all Nodes, which advertise none. Sidecars and
@@ -100,9 +101,10 @@ See docs/operators/monitoring.md for the output, and maintenance.md for --ok-to-
 type statusJSON struct {
 	// Verdict hides the field of Assessment, so that it comes first and is never absent.
 	Verdict survey.Verdict `json:"verdict"`
-	// OKToStop is nil without --ok-to-stop. Refusal says why it is false.
-	OKToStop *bool  `json:"ok_to_stop,omitempty"`
-	Refusal  string `json:"refusal,omitempty"`
+	// OKToStop is nil without --ok-to-stop. Refusal says why it is false, and Caveats what a yes leaves open.
+	OKToStop *bool    `json:"ok_to_stop,omitempty"`
+	Refusal  string   `json:"refusal,omitempty"`
+	Caveats  []string `json:"caveats,omitempty"`
 	// Assessment is nil if the endpoints are not those of one etcd cluster.
 	*survey.Assessment
 	Endpoints []endpointStatus `json:"endpoints"`
@@ -238,11 +240,8 @@ func writeYes(w io.Writer, cfg statusConfig, a *survey.Assessment) error {
 	}
 
 	_, err := fmt.Fprintf(w, "ok to stop %s: the other voters include a connected, working majority\n", cfg.stop)
-	if caveat := a.StopCaveat(cfg.stop); caveat != "" {
+	for _, caveat := range a.StopCaveats(cfg.stop) {
 		fmt.Fprintln(w, caveat)
-	}
-	for _, alarm := range a.Alarms {
-		fmt.Fprintf(w, "Writes fail either way, because of the alarm %s.\n", alarm)
 	}
 	return err
 }
@@ -329,6 +328,9 @@ func writeAll(w io.Writer, cfg statusConfig, a *survey.Assessment, refusal error
 	}
 	if cfg.stop != "" {
 		out.OKToStop = new(refusal == nil)
+	}
+	if cfg.stop != "" && refusal == nil {
+		out.Caveats = a.StopCaveats(cfg.stop)
 	}
 	out.Refusal = netstatus.ErrorText(refusal)
 	return writeJSON(w, out)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/raftdv/dv/internal/ops/survey"
 )
 
 var alerts = slices.Concat(healthAlerts, spaceAlerts, otherAlerts)
@@ -109,6 +111,21 @@ var otherAlerts = []alert{
 		expr:        `raftdv_new_connections_failing == 1`,
 		summary:     "A member that restarts may not return.",
 		description: "member {{ $labels.local }} ({{ $labels.instance }}) cannot open new connections to member {{ $labels.peer }}, or could not after a restart.",
+	},
+	{
+		name: "raftdvCertificateExpiring", severity: "warning", lasts: "5m",
+		expr: fmt.Sprintf("raftdv_certificate_remaining_seconds <= clamp_max(raftdv_certificate_lifetime_seconds / %d, %d)",
+			survey.ExpiryParts, survey.ExpiryNotice),
+		summary: "A member's certificate expires soon, or has expired.",
+		description: "the certificate {{ $labels.subject }} in the --{{ $labels.flag }} of member {{ $labels.local }} " +
+			"({{ $labels.instance }}) {{ if lt $value 0.0 }}has expired{{ else }}expires in {{ $value | humanizeDuration }}{{ end }}.",
+	},
+	{
+		name: "raftdvDownloadStalled", severity: "warning", lasts: "2m",
+		expr:    fmt.Sprintf("raftdv_download_wait_seconds >= %v", survey.StalledAfter.Seconds()),
+		summary: "A client has stopped reading its snapshot.",
+		description: "member {{ $labels.local }} ({{ $labels.instance }}) has been waiting for {{ $value | humanizeDuration }} " +
+			"for a client to read its snapshot. A defragmentation would block the member until that download ends.",
 	},
 	{
 		name: "raftdvMemberDisruptive", severity: "warning", lasts: "15s",

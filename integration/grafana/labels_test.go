@@ -49,7 +49,12 @@ var (
 	densities = []float64{0, 0, 0.03, 0.03, 0.1, 0.1, 0.3, 0.3, 0.3, 0.5, 0.5, 0.7, 0.9, 1}
 
 	// scales holds what a 1 stands for in the metrics that are compared with sizes.
-	scales = map[string]int{"raftdv_disk_free_bytes": 1e8, "etcd_mvcc_db_total_size_in_use_in_bytes": 1e9}
+	scales = map[string]int{
+		"raftdv_disk_free_bytes":                  1e8,
+		"raftdv_disk_free_inodes":                 1000,
+		"raftdv_download_wait_seconds":            60,
+		"etcd_mvcc_db_total_size_in_use_in_bytes": 1e9,
+	}
 
 	selector     = regexp.MustCompile(`\b((?:raftdv|etcd|grpc_server)_\w+|up)(?:{([^}]*)})?`)
 	counterName  = regexp.MustCompile(`_(total|sum|count|bucket)$`)

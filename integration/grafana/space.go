@@ -11,6 +11,9 @@ var outOfSpace = fmt.Sprintf(`raftdv_disk_free_bytes{directory="wal"}
     < ignoring (directory) group_left () (%d - raftdv_disk_wal_reserved_bytes)
   or raftdv_disk_free_bytes{directory="data"} < %d`, survey.MinWALSpace, survey.MinDataSpace)
 
+// outOfInodes selects the directories in which too few files can be created.
+var outOfInodes = fmt.Sprintf("raftdv_disk_free_inodes < %d", survey.MinInodes)
+
 // spaceAlerts has the thresholds of raftdv status. A member that is out of space causes no lesser alert about its disk.
 var spaceAlerts = []alert{
 	{
@@ -19,6 +22,22 @@ var spaceAlerts = []alert{
 		summary: "A member is out of disk space.",
 		description: "member {{ $labels.local }} ({{ $labels.instance }}) has {{ $value | humanize }}B of free space. " +
 			"It can exit at any write, and may not return after a restart.",
+	},
+	{
+		name: "raftdvDiskOutOfInodes", severity: "critical", lasts: "1m",
+		expr:    fmt.Sprintf("min without (directory) (%s)", outOfInodes),
+		summary: "A member's disk is out of inodes.",
+		description: "member {{ $labels.local }} ({{ $labels.instance }}) has {{ $value }} free inodes. " +
+			"It can exit at any write, and may not return after a restart.",
+	},
+	{
+		// A restart helps only once there is space.
+		name: "raftdvMemberNeedsRestart", severity: "critical", lasts: "1m",
+		expr: fmt.Sprintf("raftdv_disk_wal_segment_failed == 1\nunless ignoring (directory) (\n  %s\n  or %s\n)",
+			outOfSpace, outOfInodes),
+		summary: "A member will exit unless it is restarted.",
+		description: "member {{ $labels.local }} ({{ $labels.instance }}) has failed to allocate its next WAL segment, " +
+			"and exits when the present one is full. Restart it as soon as it is ok to stop.",
 	},
 	{
 		name: "raftdvDiskSpaceLow", severity: "warning", lasts: "5m",

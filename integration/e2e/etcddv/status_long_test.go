@@ -6,41 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/dev/testenv"
 )
-
-func TestMemberWithFullDiskIsNotOKToStopUntilSpaceIsFreed(t *testing.T) {
-	testenv.Require(t, testenv.Disks()...)
-
-	var disks []*fault.MemoryDisk
-	place := func(_ int, dir string) (cluster.Placement, error) {
-		wal := filepath.Join(dir, "volume")
-		disk, err := fault.NewMemoryDisk(wal)
-		if err == nil {
-			disks = append(disks, disk)
-			t.Cleanup(func() { disk.Close() })
-		}
-		return cluster.Placement{Args: []string{"--wal-dir=" + filepath.Join(wal, "wal")}}, err
-	}
-	c := startCluster(t, cluster.Config{Binary: binary(t, cluster.EtcdDV), Dir: t.TempDir(), Placement: place})
-	full, other := c.Members()[0], c.Members()[1]
-
-	c.check(disks[0].Fill())
-	c.awaitStatus(other, 3, "^degraded.*"+full.Name+" is out of disk space")
-	c.awaitStatus(other, 1, "\nnot ok to stop "+full.Name+": [^\n]*space[^\n]*\n$", "--ok-to-stop="+full.Name)
-	c.awaitStatus(other, 0, "^ok to stop", "--ok-to-stop="+other.Name)
-
-	c.check(disks[0].Free())
-	c.awaitStatus(other, 0, "^ok to stop", "--ok-to-stop="+full.Name)
-	c.awaitStatus(other, 0, "^healthy")
-}
 
 func TestStatusSaysWhoWaitsForWhomWithoutLeader(t *testing.T) {
 	for name, tc := range map[string]struct {

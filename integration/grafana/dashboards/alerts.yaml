@@ -34,7 +34,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): defragmenting. Wait for it to finish before you defragment or stop another member.'
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): defragmenting. Wait for it to finish before you defragment or stop another member. If it lasts, look for a backup that has stalled: it waits for every download of a snapshot from this member.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#defragmenting
           summary: 'A member is not healthy: defragmenting.'
       - alert: raftdvMemberDiskHung
@@ -105,6 +105,31 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has {{ $value | humanize }}B of free space. It can exit at any write, and may not return after a restart.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdiskfull
           summary: A member is out of disk space.
+      - alert: raftdvDiskOutOfInodes
+        expr: min without (directory) (raftdv_disk_free_inodes < 20)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has {{ $value }} free inodes. It can exit at any write, and may not return after a restart.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdiskoutofinodes
+          summary: A member's disk is out of inodes.
+      - alert: raftdvMemberNeedsRestart
+        expr: |-
+          raftdv_disk_wal_segment_failed == 1
+          unless ignoring (directory) (
+            raftdv_disk_free_bytes{directory="wal"}
+              < ignoring (directory) group_left () (96000000 - raftdv_disk_wal_reserved_bytes)
+            or raftdv_disk_free_bytes{directory="data"} < 1000000
+            or raftdv_disk_free_inodes < 20
+          )
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has failed to allocate its next WAL segment, and exits when the present one is full. Restart it as soon as it is ok to stop.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberneedsrestart
+          summary: A member will exit unless it is restarted.
       - alert: raftdvDiskSpaceLow
         expr: |-
           min without (directory) (raftdv_disk_free_bytes) < 256000000
@@ -319,6 +344,24 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) cannot open new connections to member {{ $labels.peer }}, or could not after a restart.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvnewconnectionsfail
           summary: A member that restarts may not return.
+      - alert: raftdvCertificateExpiring
+        expr: raftdv_certificate_remaining_seconds <= clamp_max(raftdv_certificate_lifetime_seconds / 10, 2592000)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": the certificate {{ $labels.subject }} in the --{{ $labels.flag }} of member {{ $labels.local }} ({{ $labels.instance }}) {{ if lt $value 0.0 }}has expired{{ else }}expires in {{ $value | humanizeDuration }}{{ end }}.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvcertificateexpiring
+          summary: A member's certificate expires soon, or has expired.
+      - alert: raftdvDownloadStalled
+        expr: raftdv_download_wait_seconds >= 10
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has been waiting for {{ $value | humanizeDuration }} for a client to read its snapshot. A defragmentation would block the member until that download ends.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdownloadstalled
+          summary: A client has stopped reading its snapshot.
       - alert: raftdvMemberDisruptive
         expr: max by (job, peer) (raftdv_election_disruptive) == 1
         for: 15s

@@ -162,6 +162,45 @@ tests:
       - {eval_time: 30m, expr: *firing, exp_samples: *full}
       - {eval_time: 31m, expr: *firing}
 
+  - name: a member without inodes loses its next WAL segment, and needs a restart once it has inodes and space
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_disk_free_inodes{job="etcd", instance="a", local="a", directory="data"}', values: 20 19x2 1000x7}
+      - {series: 'raftdv_disk_free_inodes{job="etcd", instance="a", local="a", directory="wal"}', values: 20 19x2 1000x7}
+      - {series: 'raftdv_disk_free_bytes{job="etcd", instance="a", local="a", directory="wal"}', values: 1e9x3 0x2 1e9x4}
+      - {series: 'raftdv_disk_wal_reserved_bytes{job="etcd", instance="a", local="a"}', values: 0x11}
+      - {series: 'raftdv_disk_wal_segment_failed{job="etcd", instance="a", local="a"}', values: 0 1x8 0}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 3m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDiskOutOfInodes", job="etcd", instance="a", local="a"}'}]}
+      - {eval_time: 6m, expr: *firing, exp_samples: *full}
+      - {eval_time: 7m, expr: *firing}
+      - {eval_time: 8m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberNeedsRestart", job="etcd", instance="a", local="a"}'}]}
+      - {eval_time: 10m, expr: *firing}
+
+  - name: a certificate has 30 days or a tenth of its life left, expires, and is renewed
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_certificate_remaining_seconds{job="etcd", instance="a", local="a", flag="cert-file", subject="CN=year"}', values: 2592001 2592000x6 -1 31536000}
+      - {series: 'raftdv_certificate_lifetime_seconds{job="etcd", instance="a", local="a", flag="cert-file", subject="CN=year"}', values: 31536000x9}
+      - {series: 'raftdv_certificate_remaining_seconds{job="etcd", instance="a", local="a", flag="peer-cert-file", subject="CN=day"}', values: 8641x9 8640x6}
+      - {series: 'raftdv_certificate_lifetime_seconds{job="etcd", instance="a", local="a", flag="peer-cert-file", subject="CN=day"}', values: 86400x16}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 6m, expr: *firing, exp_samples: &year [{value: 1, labels: '{alertname="raftdvCertificateExpiring", job="etcd", instance="a", local="a", flag="cert-file", subject="CN=year"}'}]}
+      - {eval_time: 8m, expr: *firing, exp_samples: *year}
+      - {eval_time: 9m, expr: *firing}
+      - {eval_time: 15m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvCertificateExpiring", job="etcd", instance="a", local="a", flag="peer-cert-file", subject="CN=day"}'}]}
+
+  - name: a download is slow, stalls, and ends
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_download_wait_seconds{job="etcd", instance="a", local="a"}', values: 9x3 60+60x2 0}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 6m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDownloadStalled", job="etcd", instance="a", local="a"}'}]}
+      - {eval_time: 7m, expr: *firing}
+
   - name: a database on a volume of its own needs no room for a WAL segment
     interval: 1m
     input_series:

@@ -1,11 +1,10 @@
 package survey
 
 import (
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -49,7 +48,8 @@ type Assessment struct {
 	// Voters is the number of voters, and Working is the number of those that are known to work.
 	Voters  int `json:"voters"`
 	Working int `json:"working"`
-	// Tolerates is the number of further voters that may fail, whichever they are.
+	// Tolerates is the number of further voters that may fail, whichever they are. It relies on no voter that
+	// is known to be about to exit.
 	Tolerates int `json:"tolerates"`
 	// Leader is zero if there is none.
 	Leader fabric.MemberID `json:"leader,omitempty"`
@@ -125,8 +125,11 @@ func newestAnswer(answers []Answer) (newest *Answer) {
 	return newest
 }
 
-// alarmPattern finds the kind of an alarm in the errors of etcd's status.
-var alarmPattern = regexp.MustCompile(`alarm:\s*(\w+)`)
+// These patterns find the kind of an alarm, and the member that has raised it, in the errors of etcd's status.
+var (
+	alarmPattern       = regexp.MustCompile(`alarm:\s*(\w+)`)
+	raisedAlarmPattern = regexp.MustCompile(`memberID:\s*(\d+)\s+alarm:\s*(\w+)`)
+)
 
 func alarmsIn(a *Answer) (kinds []string) {
 	if s := a.state(); s != nil {
@@ -142,6 +145,19 @@ func alarmsIn(a *Answer) (kinds []string) {
 	return slices.Compact(kinds)
 }
 
+// membersWithAlarm returns the members that have raised an alarm of the given kind, as far as an answer says.
+func (a *Assessment) membersWithAlarm(kind string) (ids []fabric.MemberID) {
+	for _, answer := range a.Answers() {
+		for _, text := range answer.Status.GetErrors() {
+			if match := raisedAlarmPattern.FindStringSubmatch(text); match != nil && match[2] == kind {
+				id, _ := strconv.ParseUint(match[1], 10, 64) // A number that is too large is no member's.
+				ids = append(ids, fabric.MemberID(id))
+			}
+		}
+	}
+	return ids
+}
+
 func (a *Assessment) quorum() int { return a.Voters/2 + 1 }
 
 // voters returns the voters that satisfy a condition.
@@ -153,14 +169,14 @@ func (a *Assessment) membersWhere(condition func(*Member) bool) []*Member {
 	return slices.DeleteFunc(slices.Clone(a.Members), func(m *Member) bool { return !condition(m) })
 }
 
-// topology returns what would remain of the cluster without a member, which may be nil.
+// topology returns what could be relied on without a member, which may be nil.
 func (a *Assessment) topology(without *Member) health.Topology {
 	t := health.Topology{
 		Voters: a.Voters,
 		Leader: a.Leader,
 		Linked: func(x, y fabric.MemberID) bool { return a.pairProblem(a.Member(x), a.Member(y)) == nil },
 	}
-	for _, m := range a.voters(func(m *Member) bool { return m.Works && m != without }) {
+	for _, m := range a.voters(func(m *Member) bool { return m != without && m.standsInFor(without) }) {
 		t.Working = append(t.Working, m.Member)
 	}
 	return t
@@ -178,88 +194,4 @@ func (a *Assessment) Tolerance() string {
 		return "not known to tolerate a further failure"
 	}
 	return "tolerates no further failure"
-}
-
-// ErrFinal is wrapped by the errors of CheckStop that waiting does not cure.
-var ErrFinal = errors.New("waiting does not help")
-
-// CheckStop returns nil if the cluster keeps committing without the member that has the given name or ID, and
-// nothing is known to prevent its return. Otherwise the error says why that is not established. The assessment
-// must come from Inspect.
-func (a *Assessment) CheckStop(name string) error {
-	if a.Verdict == Unknown && a.isRefused() {
-		return fmt.Errorf("%s, so %w", a.Problems[0].Title, ErrFinal)
-	}
-	if a.Verdict == Unknown {
-		return errors.New(a.Problems[0].Title)
-	}
-
-	matches := a.named(name)
-	if len(matches) == 0 && a.IsUnstarted(a.Members[0]) {
-		return fmt.Errorf("no member is called %q yet; %s has not started", name, a.Members[0].Label())
-	}
-	if len(matches) != 1 {
-		return fmt.Errorf("%q is not the name or ID of exactly one of %s, so %w", name, list(a.Members), ErrFinal)
-	}
-	stopped := matches[0]
-
-	if a.joint {
-		return errors.New(jointTitle)
-	}
-	if !stopped.Learner && a.Voters == a.quorum() {
-		return fmt.Errorf("a cluster of fewer than three voters needs all of them, so %w: "+
-			"add voters, or accept an outage until the member is back", ErrFinal)
-	}
-	if p := a.checkCommits(); p != nil {
-		return errors.New(p.Title)
-	}
-
-	// A Node takes no write from outside its program, but probes its own disk.
-	if !a.nodes && !anySucceeded(a.evidence.Probes) {
-		return errors.New("no write could be tried: pass the client URLs of the voters")
-	}
-
-	rest := a.topology(stopped)
-	if _, ok := rest.Tolerates(); ok {
-		return a.checkReturn(stopped)
-	}
-	return fmt.Errorf("a quorum needs %d working voters with direct links, but %s",
-		a.quorum(), strings.Join(a.obstacles(stopped), "; "))
-}
-
-// named returns the members that have the given name or ID.
-func (a *Assessment) named(name string) []*Member {
-	name = Clip(name, MaxName)
-	return a.membersWhere(func(m *Member) bool { return m.Label() == name || m.Member.String() == name })
-}
-
-// StopCaveat returns a sentence on what a yes of CheckStop leaves open, or "". Between followers, rafthttp
-// carries only link heartbeats and measures no loss, so such a link may fail once it has to carry entries.
-func (a *Assessment) StopCaveat(name string) string {
-	rest := a.topology(a.named(name)[0])
-	isLinked := rest.Linked
-	rest.Linked = func(x, y fabric.MemberID) bool {
-		carriesEntries := x == a.Leader || y == a.Leader
-		return isLinked(x, y) && (carriesEntries || !usesRafthttp(a.Member(x), a.Member(y)))
-	}
-
-	if _, ok := rest.Tolerates(); ok {
-		return ""
-	}
-	return "That majority needs a link between followers that uses rafthttp, as stock etcd does. " +
-		"Such a link is only known to carry small packets, and its loss is not measured."
-}
-
-// obstacles describes the voters other than stopped that do not work, and the links that the rest lacks.
-func (a *Assessment) obstacles(stopped *Member) (texts []string) {
-	for _, m := range a.voters(func(m *Member) bool { return m != stopped && !m.Works }) {
-		texts = append(texts, fmt.Sprintf("%s does not count (%s)", m.Label(), m.Cause))
-	}
-
-	for x, y := range pairs(a.voters(func(m *Member) bool { return m != stopped && m.Works })) {
-		if p := a.pairProblem(x, y); p != nil {
-			texts = append(texts, p.Title)
-		}
-	}
-	return texts
 }

@@ -12,12 +12,13 @@ import (
 type topic string
 
 const (
-	topicDisk  topic = "disk"
-	topicQuota topic = "quota"
-	topicData  topic = "data"
-	topicAudit topic = "audit"
-	topicDials topic = "dials"
-	topicLoss  topic = "loss"
+	topicDisk        topic = "disk"
+	topicQuota       topic = "quota"
+	topicData        topic = "data"
+	topicAudit       topic = "audit"
+	topicDials       topic = "dials"
+	topicCertificate topic = "certificate"
+	topicLoss        topic = "loss"
 )
 
 // CompareSeverity returns a positive number if s is more severe than t, a negative one if it is less so, or zero.

@@ -121,7 +121,7 @@ func TestYesHasCaveatIfItNeedsRafthttpBetweenFollowers(t *testing.T) {
 		a := tc.scene.assess()
 		var got []string
 		for _, m := range a.Members {
-			if strings.Contains(a.StopCaveat(m.Name), "small packets") {
+			if strings.Contains(strings.Join(a.StopCaveats(m.Name), " "), "small packets") {
 				got = append(got, m.Name)
 			}
 		}

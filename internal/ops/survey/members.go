@@ -71,6 +71,8 @@ func (m *Member) Has(p *Problem) bool {
 	switch {
 	case p.Member != 0:
 		return p.Member == m.Member
+	case p.scope.alarm:
+		return slices.Contains(p.scope.alarmed, m.Member)
 	case p.Kind == KindOrder:
 		return isReporter
 	case p.Kind == KindFinding:

@@ -144,7 +144,7 @@ func (a *Assessment) findProblems() {
 	}
 
 	a.reportDials()
-	a.reportSpace()
+	a.reportRisks()
 	a.reportFindings(shared != nil)
 	a.reportOrder()
 	a.report(a.passwordProblem())
@@ -155,6 +155,23 @@ func (a *Assessment) findProblems() {
 			cmp.Compare(a.urgency(&q), a.urgency(&p)))
 	})
 	a.Problems = a.Problems[:min(len(a.Problems), maxProblems)]
+}
+
+// reportRisks reports what threatens members that may still work. What does no harm yet is only a notice, because a
+// small volume or a large database may stay as it is for years.
+func (a *Assessment) reportRisks() {
+	for _, problemOf := range []func(*Member) *Problem{
+		a.segmentProblem, diskProblem, a.quotaProblem, defragmentationProblem, downloadProblem, certificateProblem,
+	} {
+		for _, m := range a.Members {
+			if p := problemOf(m); p != nil {
+				p.Kind = KindMember
+				p.Member = m.Member
+				p.latent = true
+				a.report(p)
+			}
+		}
+	}
 }
 
 // urgency orders problems of equal severity. A cut link comes before the members that it may explain, and
@@ -300,7 +317,7 @@ func (a *Assessment) alarmProblem(kind string) *Problem {
 		Title:    "writes fail because of the alarm " + kind,
 		Advice:   "Remove its cause, and run 'etcdctl alarm disarm'.",
 		Runbook:  status.RunbookURL + "#etcds-alarms",
-		scope:    scope{alarm: true},
+		scope:    scope{alarm: true, alarmed: a.membersWithAlarm(kind)},
 	}
 	if kind == noSpaceAlarm {
 		a.explainNoSpace(p)
@@ -325,6 +342,9 @@ func (a *Assessment) memberProblem(m *Member) *Problem {
 		p.unconfirmed = m.Cause == Unconfirmed
 		p.scope.cause = m.Cause
 		p.measure(m)
+		if m.Cause == status.Defragmenting {
+			p.explainDefragmentation(m)
+		}
 	case m.Err != nil && !a.nodes:
 		p.Severity = Notice
 		p.Title = m.Label() + " answers only its peers"

@@ -12,6 +12,8 @@ type scope struct {
 	// silence is set if the problem is that nothing is known, and alarm if it is one of etcd's alarms.
 	silence bool
 	alarm   bool
+	// alarmed lists the members that have raised that alarm, or would raise it again.
+	alarmed []fabric.MemberID
 	// cause is that of the problem's member, and unanswered is set if that member only fails to answer.
 	cause      status.Cause
 	unanswered bool

@@ -1,9 +1,7 @@
 package survey
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -23,15 +21,9 @@ const (
 	MinDataSpace = 1_000_000
 	// LowSpace is the free space below which a member is low on it.
 	LowSpace = 4 * WALSegment
-	// NearQuota is the share of its quota from which a database is near it.
-	NearQuota = 0.8
+	// MinInodes leaves room for the files that a start, a new WAL segment and a snapshot create.
+	MinInodes = 20
 )
-
-// nearlyAtQuota is the share of its quota from which a database makes the cluster degraded.
-const nearlyAtQuota = 0.95
-
-// quotaMetric has the quota of the releases of etcd whose status lacks it.
-const quotaMetric = "etcd_server_quota_backend_bytes"
 
 const freeSpace = "Grow the volume, or delete other programs' files on it, but none in the member's directories"
 
@@ -54,9 +46,29 @@ func (m *Member) lackOfSpace() string {
 			humanize.Bytes(*s.WALFree), humanize.Bytes(MinWALSpace-s.WALReserved))
 	case isBelow(s.DataFree, MinDataSpace):
 		return fmt.Sprintf("its data directory has %s of free space", humanize.Bytes(*s.DataFree))
+	case isBelow(s.DataFreeInodes, MinInodes):
+		return fmt.Sprintf("its data directory has %d free inodes, and needs %d for new files", *s.DataFreeInodes, MinInodes)
+	case isBelow(s.WALFreeInodes, MinInodes):
+		return fmt.Sprintf("its WAL directory has %d free inodes, and needs %d for new files", *s.WALFreeInodes, MinInodes)
 	}
 	return ""
 }
+
+// reasonToExit says why the member is known to be about to exit, or returns "".
+func (m *Member) reasonToExit() string {
+	switch {
+	case m.lackOfSpace() != "":
+		return "it is out of disk space, and can exit at any write"
+	case m.space().WALSegmentFailed:
+		return "it lacks its next WAL segment, so restart it first"
+	}
+	return ""
+}
+
+func mayExit(m *Member) bool { return m.reasonToExit() != "" }
+
+// needsOnlyRestart reports whether the member is about to exit, and a restart would avert that.
+func needsOnlyRestart(m *Member) bool { return m.space().WALSegmentFailed && m.lackOfSpace() == "" }
 
 // checkSpace returns an error if a member is known to lack the space for a restart. The caller must have established
 // that the cluster keeps its quorum without the member.
@@ -69,28 +81,19 @@ func checkSpace(m *Member) error {
 		"while it is down, stop the member without this check, since the other voters keep their quorum", lack)
 }
 
-// reportSpace reports the members that have too little room on their disks or in their quotas. What does no harm yet
-// is only a notice, because a small volume or a large database may stay as it is for years.
-func (a *Assessment) reportSpace() {
-	for _, problemOf := range []func(*Member) *Problem{diskProblem, a.quotaProblem, defragmentationProblem} {
-		for _, m := range a.Members {
-			if p := problemOf(m); p != nil {
-				p.Kind = KindMember
-				p.Member = m.Member
-				p.latent = true
-				a.report(p)
-			}
-		}
-	}
-}
-
 func diskProblem(m *Member) *Problem {
 	if lack := m.lackOfSpace(); lack != "" {
+		advice := freeSpace + ". Until then, do not defragment the member. It can exit at any write, and may not return " +
+			"after a restart."
+		if m.space().WALSegmentFailed {
+			advice += " Once there is space, restart it, because it has failed to allocate its next WAL segment."
+		}
+
 		return &Problem{
 			Severity: Warning,
 			Title:    m.Label() + " is out of disk space",
 			Detail:   lack,
-			Advice:   freeSpace + ". Until then, the member can exit at any write, and may not return after a restart.",
+			Advice:   advice,
 			Runbook:  status.RunbookURL + "#raftdvdiskfull",
 			topic:    topicDisk,
 			extent:   shortage(m.space().DataFree, m.space().WALFree),
@@ -121,82 +124,26 @@ func diskProblem(m *Member) *Problem {
 	}
 }
 
-// defragmentationProblem compares the free space with the copy of the database that a defragmentation writes.
-func defragmentationProblem(m *Member) *Problem {
-	free := m.space().DataFree
-	needed := uint64(max(0, m.Status.GetDbSizeInUse()))
-	if !isBelow(free, needed) || m.lackOfSpace() != "" || m.Cause == status.Defragmenting {
-		return nil
-	}
-
-	return &Problem{
-		Severity: Notice,
-		Title:    m.Label() + " lacks the space for a defragmentation",
-		Detail:   fmt.Sprintf("the copy of its database takes %s, and %s is free", humanize.Bytes(needed), humanize.Bytes(*free)),
-		Advice:   "Do not defragment the member yet, which would fill its disk. " + freeSpace + ".",
-		Runbook:  status.RunbookURL + "#raftdvdefragmentationwouldnotfit",
-		topic:    topicDisk,
-		extent:   float64(needed - *free),
-		scope:    scope{isMeasured: func(m *Member) bool { return hasSpace(m) && hasStatus(m) && m.lackOfSpace() == "" }},
-	}
-}
-
-// quota returns the member's --quota-backend-bytes. It is not positive if there is none, or if it is unknown.
-func (m *Member) quota() int64 {
-	if m.Status == nil {
-		return 0
-	}
-	return cmp.Or(m.Status.GetDbSizeQuota(), int64(m.Metrics.Sum(quotaMetric, nil)))
-}
-
-func (a *Assessment) quotaProblem(m *Member) *Problem {
-	size := float64(m.Status.GetDbSize())
-	quota := float64(m.quota())
-	if quota <= 0 || size < NearQuota*quota || slices.Contains(a.Alarms, noSpaceAlarm) {
+// segmentProblem reports a member that has lost its next WAL segment. While its disk is full, diskProblem says so.
+func (a *Assessment) segmentProblem(m *Member) *Problem {
+	if !needsOnlyRestart(m) {
 		return nil
 	}
 
 	p := &Problem{
-		Severity: Notice,
-		Title:    "the database of " + m.Label() + " nears its quota",
-		Detail:   "it " + m.describeDatabase(),
-		Advice:   shrinkDatabase + " At the quota, writes fail with the alarm NOSPACE.",
-		Runbook:  status.RunbookURL + "#raftdvdatabasenearquota",
-		topic:    topicQuota,
-		extent:   size / quota,
-		scope:    scope{isMeasured: func(m *Member) bool { return m.quota() != 0 }},
+		Severity: Warning,
+		Title:    m.Label() + " needs a restart",
+		Detail:   "it has failed to allocate its next WAL segment, and does not try again although there is space now",
+		Advice:   "Restart the member as soon as it is ok to stop. Otherwise it exits when its WAL segment is full.",
+		Runbook:  status.RunbookURL + "#raftdvmemberneedsrestart",
+		topic:    topicDisk,
+		scope:    scope{isMeasured: hasSpace},
 	}
-	if size >= nearlyAtQuota*quota {
-		p.Severity = Warning
+	if !m.Learner && a.Voters == a.quorum() {
+		p.Advice = "Restart the member soon, although writes fail until it is back. Otherwise it exits when its WAL " +
+			"segment is full."
 	}
 	return p
-}
-
-const (
-	noSpaceAlarm   = "NOSPACE"
-	shrinkDatabase = "Discard history with 'etcdctl compact REVISION' and run 'etcdctl defrag --cluster', which blocks " +
-		"each member in turn, or raise --quota-backend-bytes."
-)
-
-// explainNoSpace completes the problem of etcd's alarm NOSPACE.
-func (a *Assessment) explainNoSpace(p *Problem) {
-	p.Advice = shrinkDatabase + " Once there is room, run 'etcdctl alarm disarm'."
-	p.topic = topicQuota
-
-	room := func(m *Member) int64 { return m.quota() - m.Status.GetDbSize() }
-	if sized := a.membersWhere(func(m *Member) bool { return m.quota() > 0 }); len(sized) > 0 {
-		fullest := slices.MinFunc(sized, func(x, y *Member) int { return cmp.Compare(room(x), room(y)) })
-		p.Detail = "the database of " + fullest.Label() + " " + fullest.describeDatabase()
-		p.extent = float64(fullest.Status.GetDbSize()) / float64(fullest.quota())
-	}
-}
-
-// describeDatabase returns a predicate with the figures that a compaction and a defragmentation need.
-func (m *Member) describeDatabase() string {
-	const mebibyte = 1 << 20
-	return fmt.Sprintf("takes %.1f MiB of its quota of %.1f MiB; the revision is %d, and %.1f MiB is in use",
-		float64(m.Status.GetDbSize())/mebibyte, float64(m.quota())/mebibyte,
-		m.Status.GetHeader().GetRevision(), float64(m.Status.GetDbSizeInUse())/mebibyte)
 }
 
 func hasSpace(m *Member) bool { return m.space().DataFree != nil && m.space().WALFree != nil }

@@ -31,6 +31,18 @@ func withReserve(n uint64) func(int, *Answer) {
 	}
 }
 
+// withInodes gives m3 plenty of space, and the free inodes.
+func withInodes(data, wal uint64) func(int, *Answer) {
+	s := roomy.space()
+	s.DataFreeInodes = &data
+	s.WALFreeInodes = &wal
+	return func(i int, a *Answer) {
+		if i == 3 {
+			a.States[0].Space = s
+		}
+	}
+}
+
 // withDatabase gives m3 a database and a quota. If the quota is 0, only its metrics say that it is 100.
 func withDatabase(size, quota int64) func(int, *Answer) {
 	return func(i int, a *Answer) {
@@ -46,7 +58,7 @@ func TestLackOfSpaceIsReportedBeforeItForbidsRestart(t *testing.T) {
 	const (
 		healthy  = "healthy, tolerates 1, may stop [m1, m2 and m3]"
 		low      = healthy + " | m3 is low on disk space"
-		full     = "degraded, tolerates 1, may stop [m1 and m2] | m3 is out of disk space"
+		full     = "degraded, tolerates 0, may stop [] | m3 is out of disk space"
 		nearness = " | the database of m3 nears its quota"
 	)
 	plenty := new(uint64(gigabyte))
@@ -55,14 +67,21 @@ func TestLackOfSpaceIsReportedBeforeItForbidsRestart(t *testing.T) {
 		scene scene
 		want  string
 	}{
-		"enough":                  {scene{edit: withSpace(new(uint64(LowSpace)), new(uint64(LowSpace)), LowSpace)}, healthy},
-		"unknown":                 {scene{edit: withSpace(nil, nil, gigabyte)}, healthy},
-		"one segment":             {scene{edit: withSpace(plenty, new(uint64(MinWALSpace)), 0)}, low},
-		"no segment":              {scene{edit: withSpace(plenty, new(uint64(MinWALSpace-1)), 0)}, full},
-		"a reserve and a margin":  {scene{edit: withReserve(WALSegment / 2)}, low},
-		"only a reserve":          {scene{edit: withReserve(WALSegment/2 - 1)}, full},
-		"little for the database": {scene{edit: withSpace(new(uint64(MinDataSpace)), plenty, 0)}, low},
-		"none for the database":   {scene{edit: withSpace(new(uint64(0)), nil, gigabyte)}, full},
+		"enough":                     {scene{edit: withSpace(new(uint64(LowSpace)), new(uint64(LowSpace)), LowSpace)}, healthy},
+		"unknown":                    {scene{edit: withSpace(nil, nil, gigabyte)}, healthy},
+		"one segment":                {scene{edit: withSpace(plenty, new(uint64(MinWALSpace)), 0)}, low},
+		"no segment":                 {scene{edit: withSpace(plenty, new(uint64(MinWALSpace-1)), 0)}, full},
+		"a reserve and a margin":     {scene{edit: withReserve(WALSegment / 2)}, low},
+		"only a reserve":             {scene{edit: withReserve(WALSegment/2 - 1)}, full},
+		"little for the database":    {scene{edit: withSpace(new(uint64(MinDataSpace)), plenty, 0)}, low},
+		"none for the database":      {scene{edit: withSpace(new(uint64(0)), nil, gigabyte)}, full},
+		"enough inodes":              {scene{edit: withInodes(MinInodes, MinInodes)}, healthy},
+		"no inodes for the database": {scene{edit: withInodes(MinInodes-1, MinInodes)}, full},
+		"no inodes for the WAL":      {scene{edit: withInodes(MinInodes, 0)}, full},
+		"a lost segment": {
+			scene{edit: withDisks(roomy, roomy, freed)},
+			"degraded, tolerates 0, may stop [m3] | m3 needs a restart",
+		},
 		"no room for a copy": {
 			scene{edit: withSpace(plenty, plenty, gigabyte+1)},
 			healthy + " | m3 lacks the space for a defragmentation",
@@ -107,13 +126,13 @@ func TestOnlyMeasurementEndsProblemOfSpace(t *testing.T) {
 	full := scene{edit: withSpace(new(uint64(0)), new(uint64(0)), 0)}
 	p := full.assess().Problems[0]
 
-	freed := withSpace(new(uint64(gigabyte)), new(uint64(gigabyte)), 0)
+	plenty := withSpace(new(uint64(gigabyte)), new(uint64(gigabyte)), 0)
 	for name, tc := range map[string]struct {
 		scene scene
 		want  bool
 	}{
-		"freed":              {scene: scene{edit: freed}, want: true},
-		"freed, and is slow": {scene: scene{edit: freed, causes: map[int]status.Cause{3: status.DiskSlow}}, want: true},
+		"freed":              {scene: scene{edit: plenty}, want: true},
+		"freed, and is slow": {scene: scene{edit: plenty, causes: map[int]status.Cause{3: status.DiskSlow}}, want: true},
 		"unknown":            {scene: scene{edit: withSpace(nil, nil, 0)}},
 		"dead":               {scene: scene{dead: []int{3}}},
 	} {

@@ -82,7 +82,7 @@ func (s *Streak) checkQuorum(newest *Assessment, stopped *Member) error {
 
 	var lasting []*Member
 	for _, id := range rest.Working {
-		if s.hasWorked(id) {
+		if s.hasWorked(id, stopped) {
 			lasting = append(lasting, newest.Member(id))
 		} else {
 			interruptions = append(interruptions, newest.Name(id)+" has restarted or failed")
@@ -96,7 +96,7 @@ func (s *Streak) checkQuorum(newest *Assessment, stopped *Member) error {
 		}
 	}
 
-	rest.Working = slices.DeleteFunc(rest.Working, func(id fabric.MemberID) bool { return !s.hasWorked(id) })
+	rest.Working = slices.DeleteFunc(rest.Working, func(id fabric.MemberID) bool { return !s.hasWorked(id, stopped) })
 	rest.Linked = s.hasBeenLinked
 	if _, ok := rest.Tolerates(); ok {
 		return nil
@@ -105,12 +105,12 @@ func (s *Streak) checkQuorum(newest *Assessment, stopped *Member) error {
 		strings.Join(interruptions, "; "))
 }
 
-// hasWorked reports whether one process of a member has worked in all inspections.
-func (s *Streak) hasWorked(id fabric.MemberID) bool {
+// hasWorked reports whether one process of a member could stand in for the stopped one in all inspections.
+func (s *Streak) hasWorked(id fabric.MemberID, stopped *Member) bool {
 	var processes []Process
 	for _, a := range s.inspections {
 		m := a.Member(id)
-		if m == nil || !m.Works || slices.ContainsFunc(processes, m.Process().Differs) {
+		if m == nil || !m.standsInFor(stopped) || slices.ContainsFunc(processes, m.Process().Differs) {
 			return false
 		}
 		processes = append(processes, m.Process())
