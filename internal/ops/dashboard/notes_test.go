@@ -173,6 +173,7 @@ func TestIncidentRemembersItsWorstReading(t *testing.T) {
 }
 
 func TestNoticeWarnsUnlessItAsksForNothing(t *testing.T) {
+	bypassing := &status.Order{Delivery: "ordered", Bypassing: "stalled"}
 	for incident, tc := range map[string]struct {
 		step  step
 		warns bool
@@ -180,7 +181,7 @@ func TestNoticeWarnsUnlessItAsksForNothing(t *testing.T) {
 		"m2 is low on disk space":   {step: withFreeSpace(187), warns: true},
 		"the database of m0 nears":  {step: withDatabases([3]int64{17}), warns: true},
 		"m2 answers only its peers": {step: func(s *fixture) { s.silence(2) }},
-		"m2 sends messages outside": {step: func(s *fixture) { s.state(2).Order = &status.Order{Delivery: "ordered", Bypassing: "stalled"} }},
+		"m2 sends messages outside": {step: func(s *fixture) { s.state(2).Order = bypassing }},
 	} {
 		s := newFixture()
 		tc.step(s)
