@@ -138,7 +138,9 @@ func TestBrowserShowsNoFailedWritesAfterItsOwnLogins(t *testing.T) {
 	}
 
 	done := time.Now().UnixMilli()
-	v := await(t, first, "a later sample", func(v *dashboard.View) bool { return v.Points[len(v.Points)-1].From > done })
+	v := await(t, first, "a later sample", func(v *dashboard.View) bool {
+		return len(v.Points) > 0 && v.Points[len(v.Points)-1].From > done
+	})
 	for _, point := range v.Points {
 		if point.Failed > 0 || point.Rate > 0 {
 			t.Errorf("an idle cluster has the writes %+v", point)
