@@ -99,6 +99,14 @@ var storageHooks = []hook{
 		edit:    insertBefore{call: "newWatcherGroup", stmt: "slowWatcherGauge.Add(float64(s.synced.size()))", local: true},
 	},
 	{
+		name:    "segment-failed-method",
+		purpose: "The server can ask whether the allocation of the next WAL segment has failed.",
+		flag:    modeOff,
+		pkg:     "storage",
+		in:      "Storage",
+		edit:    addMethod{signature: "DVSegmentFailed() bool"},
+	},
+	{
 		name:    "zero-fill-field",
 		purpose: "The storage holds the state of filling the WAL with zeros.",
 		flag:    "--dv-disable=wal-zero-fill",

@@ -55,6 +55,21 @@ var servingPins = []pin{
 			"serve HTTP, and with which TLS settings and access control.",
 	},
 	{
+		hooks:  "listeners",
+		module: clientPkgModule,
+		pkg:    "transport",
+		decls:  "TLSInfo.baseConfig TLSInfo.ServerConfig TLSInfo.ClientConfig",
+		ours:   "internal/etcd/expiry",
+		reason: "A certificate file is read for each connection, and a CA file once. Automatic certificates are not verified.",
+	},
+	{
+		hooks:  "listeners",
+		pkg:    "embed",
+		decls:  "Config.PeerSelfCert",
+		ours:   "raftdv/etcdhook/hooks/certificates.go",
+		reason: "The automatic peer certificate is recognized by its directory.",
+	},
+	{
 		hooks:  "shared-port",
 		pkg:    "embed",
 		decls:  "stopServers",
@@ -82,8 +97,8 @@ var servingPins = []pin{
 		decls: "NewMaintenanceServer maintenanceServer.Snapshot maintenanceServer.MoveLeader " +
 			"maintenanceServer.Defragment",
 		ours: "internal/etcd/patch/_overlay/etcdserver/api/v3rpc/dv_snapshot.go",
-		reason: "The wrapper acts before these methods, and can fail a backup at any chunk. Only a leader serves " +
-			"MoveLeader.",
+		reason: "The wrapper acts before these methods, and can fail a backup at any chunk. A backup holds the " +
+			"database from its first chunk to its last. Only a leader serves MoveLeader.",
 	},
 	{
 		hooks: "admin-service maintenance",

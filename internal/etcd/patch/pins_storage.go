@@ -11,6 +11,20 @@ var storagePins = []pin{
 			"allocation is not repeated.",
 	},
 	{
+		hooks:  "segment-failed-method",
+		pkg:    "storage/wal",
+		decls:  "newFilePipeline filePipeline.Open WAL.Close",
+		ours:   "internal/etcd/patch/_overlay/storage/wal/dv_pipeline.go",
+		reason: "The error of a failed allocation stays in a channel's buffer, and only Close changes the WAL's pipeline.",
+	},
+	{
+		hooks:  "segment-failed-method",
+		pkg:    "storage",
+		decls:  "storage.Close storage.MinimalEtcdVersion",
+		ours:   "internal/etcd/patch/_overlay/storage/dv_pipeline.go",
+		reason: "The WAL is closed or replaced only while the storage's lock is held exclusively.",
+	},
+	{
 		hooks: "apply-snapshot transport",
 		pkg:   "etcdserver",
 		decls: "EtcdServer.applySnapshot",

@@ -9,7 +9,6 @@ import (
 
 	"github.com/raftdv/dv/internal/etcd/peek"
 	"github.com/raftdv/dv/internal/etcd/proposal"
-	"github.com/raftdv/dv/internal/etcd/space"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -79,8 +78,10 @@ func (m *Member) transportConfig() transport.Config {
 		LogPosition:     m.server.DVLogPosition,
 		IgnoreRollbacks: !o.RollbackDetection,
 
-		Space: space.NewMeter(m.cfg.SnapDir(), m.cfg.WALDir()).Read,
-		Twin:  m.twin.Twin,
+		Space:        m.spaceReader(),
+		Twin:         m.twin.Twin,
+		Certificates: m.certificates.Certificates,
+		Downloads:    m.downloads.Downloads,
 
 		Registerer: prometheus.DefaultRegisterer,
 	}

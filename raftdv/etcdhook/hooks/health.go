@@ -5,11 +5,14 @@ import (
 
 	"go.uber.org/zap"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/health"
 	"github.com/raftdv/dv/internal/etcd/redirect"
+	"github.com/raftdv/dv/internal/etcd/space"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // createSupervisor creates the supervisor of the member's health.
@@ -60,5 +63,32 @@ func (m *Member) BeginDefragment(ctx context.Context) (end func()) {
 	if m.supervisor == nil || permitRoot(m.server)(ctx) != nil {
 		return func() {}
 	}
-	return m.supervisor.BeginDefragment(ctx)
+
+	end = m.supervisor.BeginDefragment(ctx)
+
+	// A user with a password cannot read this from the member's state, because a login is not applied meanwhile.
+	for _, d := range m.downloads.Downloads() {
+		m.cfg.Logger.Warn("raftdv: the defragmentation cannot finish before a client has downloaded its snapshot",
+			zap.String("client", d.Client),
+			zap.String("common-name", d.CommonName),
+			zap.Uint64("sent-bytes", d.Sent),
+			zap.Uint64("total-bytes", d.Size))
+	}
+	return end
+}
+
+// TrackDownload returns the stream on which the server must send a snapshot to a client. The caller must call end when
+// etcd has answered.
+func (m *Member) TrackDownload(stream pb.Maintenance_SnapshotServer) (_ pb.Maintenance_SnapshotServer, end func()) {
+	return m.downloads.Track(stream)
+}
+
+// spaceReader returns a function that describes the member's free space.
+func (m *Member) spaceReader() func() *status.Space {
+	meter := space.NewMeter(m.cfg.SnapDir(), m.cfg.WALDir())
+	return func() *status.Space {
+		s := meter.Read()
+		s.WALSegmentFailed = m.server.DVSegmentFailed()
+		return s
+	}
 }

@@ -186,6 +186,11 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	got.Health = nil
 	got.Space = nil
 	got.Twin = nil
+	if got.Certificates == nil || got.Downloads == nil {
+		t.Error("Config.Certificates or Downloads is nil")
+	}
+	got.Certificates = nil
+	got.Downloads = nil
 	got.CheckProposal = nil
 	got.Abandoned = nil
 	got.MayCommitEarly = nil

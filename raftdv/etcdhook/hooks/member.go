@@ -20,6 +20,8 @@ import (
 
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/etcd/datacheck"
+	"github.com/raftdv/dv/internal/etcd/download"
+	"github.com/raftdv/dv/internal/etcd/expiry"
 	"github.com/raftdv/dv/internal/etcd/forward"
 	"github.com/raftdv/dv/internal/etcd/health"
 	"github.com/raftdv/dv/internal/etcd/inherit"
@@ -66,6 +68,7 @@ type Server interface {
 	DVMembership() (members []*membership.Member, removed int)
 	DVLog() raft.Storage
 	DVLogPosition() (term, lastTerm, lastIndex uint64)
+	DVSegmentFailed() bool
 	DVRevision() int64
 	DVWithBackend(func(backend.Backend))
 	DVDatabaseLocked() bool
@@ -109,6 +112,8 @@ type Member struct {
 	backlog        retry.Backlog
 	revisionReader revstore.Reader
 	shutdown       redirect.Shutdown
+	certificates   expiry.Monitor
+	downloads      download.Tracker
 	handOverFailed atomic.Bool
 }
 

@@ -2,6 +2,7 @@ package embed
 
 import (
 	"net/http"
+	"slices"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
@@ -11,6 +12,9 @@ import (
 func (e *Etcd) dvDescribeListeners(mux *http.ServeMux) {
 	member := e.Server.DVMember()
 	member.ListensForPeers(e.cfg.ListenPeerUrls)
+
+	forClients := slices.Concat(e.cfg.ListenClientUrls, e.cfg.ListenClientHttpUrls, e.cfg.ListenMetricsUrls)
+	member.WatchCertificates(e.cfg.ClientTLSInfo, forClients, e.cfg.ListenPeerUrls)
 
 	splitHTTP := len(e.cfg.ListenClientHttpUrls) > 0
 	pages := createAccessController(e.cfg.logger, e.Server, mux)

@@ -15,6 +15,10 @@ func (s *EtcdServer) dvConnectNode() {
 	s.r.storage = dvStorage{Storage: s.r.storage, member: &s.r.dv}
 }
 
+// DVSegmentFailed reports whether the server has failed to allocate its next WAL segment. It does not block, and must
+// not be called before the transport starts.
+func (s *EtcdServer) DVSegmentFailed() bool { return s.r.storage.DVSegmentFailed() }
+
 // dvStorage lets the member observe the writes to the WAL, and complete them before it is closed.
 type dvStorage struct {
 	serverstorage.Storage

@@ -20,6 +20,9 @@ func (ms dvMaintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintena
 	if err := ms.member.AwaitBackup(stream.Context()); err != nil {
 		return err
 	}
+
+	stream, end := ms.member.TrackDownload(stream)
+	defer end()
 	return ms.member.ServeBackup(stream, func(checked pb.Maintenance_SnapshotServer) error {
 		return ms.MaintenanceServer.Snapshot(r, checked)
 	})
