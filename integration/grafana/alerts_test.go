@@ -154,6 +154,30 @@ var faults = map[string]struct {
 	"a disk is full": {want: []string{"raftdvDiskFull"}, do: func(t *testing.T) *watched {
 		return withFreeSpace(t, survey.WALSegment/4, 0)
 	}},
+	"a disk has no inodes": {want: []string{"raftdvDiskOutOfInodes"}, do: func(t *testing.T) *watched {
+		w, disk, _ := watchMemoryDisk(t)
+		w.must(disk.UseUpInodes())
+		return w
+	}},
+	"a member has started on a full disk": {want: []string{"raftdvMemberNeedsRestart"}, do: func(t *testing.T) *watched {
+		w, disk, _ := watchMemoryDisk(t)
+		m := w.Members()[0]
+		m.Stop()
+		w.must(disk.Fill())
+		w.must(m.Restart(t.Context()))
+		w.must(disk.Free())
+		return w
+	}},
+	"a backup stalls": {want: []string{"raftdvDownloadStalled"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
+		t.Cleanup(must(fault.StallDownload(t.Context(), w.Members()[0]))(t))
+		return w
+	}},
+	"a certificate is old": {want: []string{"raftdvCertificateExpiring"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{PeerTLS: true})
+		w.must(w.Members()[0].ReissueCertificate(time.Now().AddDate(-1, 0, 0), time.Now().AddDate(0, 0, 20)))
+		return w
+	}},
 	"a database is larger than the free space": {
 		want: []string{"raftdvDefragmentationWouldNotFit", "raftdvDiskSpaceLow"},
 		do: func(t *testing.T) *watched {
@@ -372,19 +396,24 @@ func (w *watched) store(size int) {
 	}
 }
 
-// withFreeSpace starts a cluster, stores some bytes in it, and leaves the given space on its first member's disk.
-func withFreeSpace(t *testing.T, free uint64, stored int) *watched {
+// watchMemoryDisk starts a cluster, and returns the disk of its first member's data and where that is mounted.
+func watchMemoryDisk(t *testing.T) (w *watched, disk *fault.MemoryDisk, volume string) {
 	testenv.Require(t, testenv.Disks()...)
-	var volume string
-	w := watch(t, cluster.Config{Dir: t.TempDir(), Placement: func(i int, dir string) (cluster.Placement, error) {
+	w = watch(t, cluster.Config{Dir: t.TempDir(), Placement: func(i int, dir string) (_ cluster.Placement, err error) {
 		if i > 0 {
 			return cluster.Placement{}, nil
 		}
 		volume = filepath.Join(dir, "data")
-		disk, err := fault.NewMemoryDisk(volume)
+		disk, err = fault.NewMemoryDisk(volume)
 		t.Cleanup(func() { disk.Close() })
 		return cluster.Placement{}, err
 	}})
+	return w, disk, volume
+}
+
+// withFreeSpace starts a cluster, stores some bytes in it, and leaves the given space on its first member's disk.
+func withFreeSpace(t *testing.T, free uint64, stored int) *watched {
+	w, _, volume := watchMemoryDisk(t)
 	w.store(stored)
 
 	var fs unix.Statfs_t

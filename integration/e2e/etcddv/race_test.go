@@ -307,6 +307,9 @@ func (c *testCluster) requests(m *cluster.Member, lease clientv3.LeaseID) map[st
 			response := <-cli.Watch(ctx, c.ledger.Prefix(), clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 			return errors.Join(response.Err(), ctx.Err())
 		},
+		"its state": func(ctx context.Context) error {
+			return errorOf(fetch(ctx, m, status.DebugPath))
+		},
 		"a lagging watch": func(ctx context.Context) error {
 			return watchFromThePast(ctx, cli)
 		},
@@ -450,7 +453,14 @@ func (c *testCluster) maintain() {
 				return err
 			}
 			defer backup.Snapshot.Close()
-			return errorOf(io.Copy(io.Discard, backup.Snapshot))
+
+			// The state lists the running download.
+			var stateErr error
+			var inspection sync.WaitGroup
+			inspection.Go(func() { stateErr = errorOf(fetch(ctx, m, status.DebugPath)) })
+			copyErr := errorOf(io.Copy(io.Discard, backup.Snapshot))
+			inspection.Wait()
+			return errors.Join(copyErr, stateErr)
 		})
 		for _, path := range []string{"/metrics", "/readyz", status.DebugPath} {
 			c.repeat(m.Name+" serves "+path, func(ctx context.Context) error { return errorOf(fetch(ctx, m, path)) })

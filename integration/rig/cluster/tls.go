@@ -3,6 +3,7 @@ package cluster
 import (
 	"crypto/tls"
 	"net"
+	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
@@ -76,6 +77,12 @@ func issue(issuer *testcert.Authority, dir string, further ...net.IP) (*tlsFiles
 		return nil, err
 	}
 	return &tlsFiles{ca: info.TrustedCAFile, cert: info.CertFile, key: info.KeyFile, issuer: issuer}, nil
+}
+
+// ReissueCertificate gives the member's certificate another period of validity. The cluster must use TLS. Unless the
+// member has a host of its own, the other members and the clients use the same file.
+func (m *Member) ReissueCertificate(notBefore, notAfter time.Time) error {
+	return m.tls.issuer.Reissue(transport.TLSInfo{CertFile: m.tls.cert, KeyFile: m.tls.key}, notBefore, notAfter)
 }
 
 // flags returns the TLS flags for etcdctl and raftdv.

@@ -57,7 +57,25 @@ func (d *MemoryDisk) Fill() error {
 	return errors.Join(fmt.Errorf("fill %s: the write did not fail with ENOSPC", d.dir), err)
 }
 
-// Free undoes Fill.
+// UseUpInodes leaves no inode for another file.
+func (d *MemoryDisk) UseUpInodes() error {
+	var fs unix.Statfs_t
+	if err := unix.Statfs(d.dir, &fs); err != nil {
+		return err
+	}
+	return d.limitInodes(fs.Files - fs.Ffree)
+}
+
+func (d *MemoryDisk) limitInodes(n uint64) error {
+	if err := unix.Mount("tmpfs", d.dir, "tmpfs", unix.MS_REMOUNT, fmt.Sprint("nr_inodes=", n)); err != nil {
+		return fmt.Errorf("limit the inodes of %s: %w", d.dir, err)
+	}
+	return nil
+}
+
+// Free undoes Fill and UseUpInodes.
 func (d *MemoryDisk) Free() error {
-	return errors.Join(os.RemoveAll(filepath.Join(d.dir, ballastFile)), d.mount(unix.MS_REMOUNT, memoryDiskBytes))
+	const ampleInodes = 1 << 16
+	return errors.Join(os.RemoveAll(filepath.Join(d.dir, ballastFile)), d.mount(unix.MS_REMOUNT, memoryDiskBytes),
+		d.limitInodes(ampleInodes))
 }
