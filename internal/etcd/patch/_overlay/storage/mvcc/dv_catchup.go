@@ -14,6 +14,7 @@ const dvMinPoll = time.Millisecond
 type dvCatchUp struct {
 	*watchableStore
 	checked *DVStore // nil without the data check
+	repeats dvRepeats
 
 	near chan struct{} // wakes the loop for the former
 	far  chan struct{} // wakes the loop for the latter

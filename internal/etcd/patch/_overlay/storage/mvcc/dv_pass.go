@@ -170,7 +170,7 @@ func (p *dvPass) deliver() {
 			continue
 		}
 		p.served = true
-		w.dv.awaitsTick = need.room < 0
+		w.dv.awaitsTick = p.postpones(need)
 		if w.dv.awaitsTick {
 			continue
 		}
@@ -198,6 +198,16 @@ func (p *dvPass) deliver() {
 		}
 	}
 	p.addVictim(victims)
+}
+
+// postpones reports whether a batch must wait for the tick.
+func (p *dvPass) postpones(need *dvNeed) bool {
+	if need.room < 0 {
+		return true
+	}
+
+	isFirst := need.from == need.watcher.startRev
+	return isFirst && p.repeats.note(need.watcher, &need.batch) && p.hurried
 }
 
 func (p *dvPass) markSynced(w *watcher) {

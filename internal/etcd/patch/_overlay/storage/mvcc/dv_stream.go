@@ -10,7 +10,7 @@ import (
 // A dvWatcher is the state that the patch adds to a watcher. The store's lock guards all but announced.
 type dvWatcher struct {
 	announced  atomic.Bool
-	awaitsTick bool // its first batch is too large to be hurried
+	awaitsTick bool // its first batch is too large to be hurried, or a repetition
 	replaying  bool // its last batch was full
 }
 
