@@ -19,8 +19,8 @@ import (
 )
 
 // startSharedPort starts a cluster of one member, which serves gRPC and HTTP on one TLS port.
-func startSharedPort(t *testing.T, args ...string) *testCluster {
-	return startCluster(t, cluster.Config{Binary: binary(t, cluster.EtcdDV), Size: 1, TLS: true, Args: args})
+func startSharedPort(t *testing.T) *testCluster {
+	return startCluster(t, cluster.Config{Binary: binary(t, cluster.EtcdDV), Size: 1, TLS: true})
 }
 
 // fetch returns the body of the first member's successful response.
@@ -79,23 +79,26 @@ func (c *testCluster) certificates() transport.TLSInfo {
 	return transport.TLSInfo{TrustedCAFile: flags["cacert"], CertFile: flags["cert"], KeyFile: flags["key"]}
 }
 
-func TestSharedTLSPortMovesGoClientsUnlessTuningIsOff(t *testing.T) {
+func TestSharedTLSPortMovesGoClientsUnlessTuningIsOffOrStreamsAreLimited(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		args []string
+		env  map[string]string
 		want int
 	}{
 		{want: 2},
 		{args: []string{"--dv-disable=grpc-tuning"}},
+		{args: []string{"--max-concurrent-streams=100"}},
+		{env: map[string]string{"ETCD_MAX_CONCURRENT_STREAMS": "0"}},
 	} {
-		c := startSharedPort(t, tc.args...)
+		c := startCluster(t, cluster.Config{Binary: binary(t, cluster.EtcdDV), Size: 1, TLS: true, Args: tc.args, Env: tc.env})
 		cli := c.newClient()
 		moved := c.movedDuring(func() {
 			c.check(errorOf(cli.Put(t.Context(), "key", "value")))
 			c.fetch(http.MethodPost, "/v3/kv/range", `{"key": "a2V5"}`) // The gateway is a client too.
 		})
 		if moved != tc.want {
-			t.Errorf("with %q, %d connections have moved, want %d", tc.args, moved, tc.want)
+			t.Errorf("with %q and %q, %d connections have moved, want %d", tc.args, tc.env, moved, tc.want)
 		}
 	}
 }

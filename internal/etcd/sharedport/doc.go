@@ -9,7 +9,7 @@
 // The content type of the first request would not be enough, because a proxy can send gRPC and plain HTTP on one
 // connection. greeting.go has the conditions.
 //
-// A connection that has moved keeps net/http's limits on streams and headers, may ping at any rate, and is never
-// pinged. [http.Server.Shutdown] ends it gracefully, and waits for it. [grpc.Server.GracefulStop] cannot do that,
-// because it aborts the calls that the same server has under net/http.
+// A connection that has moved keeps net/http's limit on headers, may ping at any rate, and is never pinged.
+// [http.Server.Shutdown] ends it gracefully, and waits for it. [grpc.Server.GracefulStop] cannot do that, because it
+// aborts the calls that the same server has under net/http.
 package sharedport

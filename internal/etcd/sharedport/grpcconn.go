@@ -3,7 +3,6 @@ package sharedport
 import (
 	"bytes"
 	"crypto/tls"
-	"errors"
 	"net"
 	"sync"
 	"time"
@@ -15,14 +14,11 @@ import (
 // reset it before the client has read the last responses. net/http waits just as long.
 const maxLinger = time.Second
 
-var errTooManyStreams = errors.New("the client has exceeded the limit on concurrent streams")
-
 // A grpcConn is a connection that has moved to gRPC's server. It follows the frames in both directions, so that
 // it knows the open streams and can add a GOAWAY frame.
 type grpcConn struct {
 	net.Conn
-	state      tls.ConnectionState
-	maxStreams int // zero if there is no limit
+	state tls.ConnectionState
 
 	closeOnce sync.Once
 	closed    chan struct{}
@@ -39,16 +35,14 @@ type grpcConn struct {
 	mu         sync.Mutex // guards the fields below, and may be locked while writing is held
 	open       map[uint32]struct{}
 	lastStream uint32
-	exceeded   bool // the client has opened more than maxStreams
 	sealed     bool // gRPC's server gets no further input
 }
 
 // newGRPCConn returns a connection that continues after g, whose verdict was useGRPC.
-func newGRPCConn(c *tls.Conn, g *greeting, maxStreams int) *grpcConn {
+func newGRPCConn(c *tls.Conn, g *greeting) *grpcConn {
 	return &grpcConn{
 		Conn:       c,
 		state:      c.ConnectionState(),
-		maxStreams: maxStreams,
 		closed:     make(chan struct{}),
 		idle:       make(chan struct{}, 1),
 		replay:     g.replay,
@@ -73,12 +67,8 @@ func (c *grpcConn) Read(p []byte) (int, error) {
 			n = 0
 		}
 		c.in.scanAll(p[:n], c.receivedLocked)
-		exceeded := c.exceeded
 		c.mu.Unlock()
 
-		if exceeded {
-			return 0, errTooManyStreams
-		}
 		if n > 0 || err != nil || len(p) == 0 {
 			return n, err
 		}
@@ -92,13 +82,10 @@ func (c *grpcConn) receivedLocked(h http2.FrameHeader) {
 	case h.Type == http2.FrameHeaders && h.StreamID > c.lastStream:
 		c.lastStream = h.StreamID
 		c.open[h.StreamID] = struct{}{}
-		if c.maxStreams > 0 && len(c.open) > c.maxStreams {
-			c.exceeded = true
-		}
 	}
 }
 
-// Write notes that a stream has ended before the client can learn of it, and open another in its place.
+// Write notes the streams that end, and adds the pending GOAWAY frames between two of gRPC's.
 func (c *grpcConn) Write(p []byte) (int, error) {
 	c.writing.Lock()
 	defer c.writing.Unlock()

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"io"
 	"log"
+	"math"
 	"net"
 	"net/http"
 	"slices"
@@ -88,8 +89,7 @@ type port struct {
 }
 
 type portConfig struct {
-	stock      bool // do without this package
-	maxStreams int
+	stock bool // do without this package
 }
 
 func startPort(t *testing.T, cfg portConfig) *port {
@@ -102,7 +102,7 @@ func startPort(t *testing.T, cfg portConfig) *port {
 	// These are etcd's options, which have no effect under net/http.
 	opts := []grpc.ServerOption{
 		grpc.Creds(credentials.NewTLS(serverTLS)),
-		grpc.MaxConcurrentStreams(uint32(cfg.maxStreams)),
+		grpc.MaxConcurrentStreams(math.MaxUint32),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Hour, Timeout: 20 * time.Second}),
 	}
@@ -114,7 +114,7 @@ func startPort(t *testing.T, cfg portConfig) *port {
 
 	p.http = &http.Server{
 		ErrorLog: log.New(io.Discard, "", 0),
-		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: cfg.maxStreams},
+		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: math.MaxInt32},
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.Contains(r.Header.Get("Content-Type"), "application/grpc") {
 				p.grpc.ServeHTTP(w, r)

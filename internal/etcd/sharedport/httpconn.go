@@ -63,7 +63,7 @@ func (c *httpConn) move() bool {
 		return false
 	}
 
-	moved := newGRPCConn(c.Conn, c.greeting, c.listener.maxStreams)
+	moved := newGRPCConn(c.Conn, c.greeting)
 	if !c.listener.moved.offer(moved) {
 		return false
 	}

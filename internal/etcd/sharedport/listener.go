@@ -16,7 +16,8 @@ import (
 //  1. Create gs with [ServerOptions], and register all its services first.
 //  2. Give hs a handler that passes all gRPC requests to gs, and leave its limits on headers and its flow-control
 //     windows at their defaults.
-//  3. Stop the servers with [http.Server.Shutdown] and then [grpc.Server.Stop]. [http.Server.Close] would wait for
+//  3. Let neither server limit the concurrent streams. gRPC's server would enforce such a limit in another way.
+//  4. Stop the servers with [http.Server.Shutdown] and then [grpc.Server.Stop]. [http.Server.Close] would wait for
 //     the connections that have moved.
 func NewListener(l net.Listener, hs *http.Server, gs *grpc.Server) net.Listener {
 	registerMetrics()
@@ -25,9 +26,6 @@ func NewListener(l net.Listener, hs *http.Server, gs *grpc.Server) net.Listener 
 		Listener: l,
 		moved:    &queue{addr: l.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})},
 		shutdown: make(chan struct{}),
-	}
-	if hs.HTTP2 != nil {
-		shared.maxStreams = hs.HTTP2.MaxConcurrentStreams
 	}
 	hs.RegisterOnShutdown(sync.OnceFunc(func() { close(shared.shutdown) }))
 
@@ -38,9 +36,8 @@ func NewListener(l net.Listener, hs *http.Server, gs *grpc.Server) net.Listener 
 
 type listener struct {
 	net.Listener
-	maxStreams int
-	moved      *queue
-	shutdown   chan struct{} // is closed when the HTTP server begins to shut down
+	moved    *queue
+	shutdown chan struct{} // is closed when the HTTP server begins to shut down
 }
 
 func (l *listener) Accept() (net.Conn, error) {

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -187,48 +186,6 @@ func TestLargeRequestsOfDistantClientAreNoSlower(t *testing.T) {
 			t.Errorf("two requests of %d bytes took %v, want at most %v", size, shared, stock)
 		}
 	}
-}
-
-func TestLimitOnStreamsCountsOnlyOpenOnes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const limit = 2
-		c := startPort(t, portConfig{maxStreams: limit}).client()
-
-		// The handlers of these calls outlive them.
-		ctx, cancel := context.WithCancel(t.Context())
-		for range limit {
-			go c.EmptyCall(ctx, new(testpb.Empty))
-		}
-		synctest.Wait()
-
-		brief, stop := context.WithTimeout(t.Context(), time.Second)
-		defer stop()
-		if _, err := c.UnaryCall(brief, new(testpb.SimpleRequest)); status.Code(err) != codes.DeadlineExceeded {
-			t.Fatalf("a call beyond the limit got %v, want it to wait", err)
-		}
-		cancel()
-
-		var callers sync.WaitGroup
-		for range 100 {
-			callers.Go(func() {
-				if _, err := c.UnaryCall(t.Context(), new(testpb.SimpleRequest)); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		callers.Wait()
-	})
-}
-
-func TestClientThatExceedsTheLimitOnStreamsIsDisconnected(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := startPort(t, portConfig{maxStreams: 1}).rawClient()
-		c.greet().call(1, "EmptyCall").call(3, "EmptyCall")
-		c.flush()
-		if _, closed := c.receive(time.Minute); !closed {
-			t.Error("the connection is still open")
-		}
-	})
 }
 
 func TestShutdownLetsTheCallsOfBothServersFinish(t *testing.T) {

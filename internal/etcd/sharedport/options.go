@@ -33,10 +33,6 @@ func ServerOptions(windowBytes int32) []grpc.ServerOption {
 		// net/http sends no pings, and accepts any number. A MinTime of zero would select five minutes.
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: math.MaxInt64}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: -1, PermitWithoutStream: true}),
-
-		// The client keeps the limit that net/http has announced, and grpcConn enforces it. gRPC would also count
-		// the handlers of canceled calls, and stop reading from the connection until one of them returns.
-		grpc.MaxConcurrentStreams(math.MaxUint32),
 	}
 }
 
