@@ -23,6 +23,7 @@ const (
 // The zero value is ready for use. The store's lock guards it.
 type dvRepeats struct {
 	ranges map[uint64]dvServedRange // by a hash, because keys may be large
+	seed   maphash.Seed
 }
 
 // A dvServedRange describes the first batches that the watchers of a range have got recently.
@@ -31,8 +32,6 @@ type dvServedRange struct {
 	repeats int   // how many have followed the last one that had only new events
 	at      time.Time
 }
-
-var dvRangeSeed = maphash.MakeSeed()
 
 // note records a watcher's first batch, and reports whether that is one repetition too many to be hurried.
 func (r *dvRepeats) note(w *watcher, batch *eventBatch) (excessive bool) {
@@ -43,10 +42,14 @@ func (r *dvRepeats) note(w *watcher, batch *eventBatch) (excessive bool) {
 	first := batch.evs[0].Kv.ModRevision
 	last := batch.evs[len(batch.evs)-1].Kv.ModRevision
 
-	id := maphash.Comparable(dvRangeSeed, [2]string{string(w.key), string(w.end)})
-	served, known := r.ranges[id]
-	if r.ranges == nil || (!known && len(r.ranges) >= dvMaxRanges) {
+	if r.ranges == nil {
 		r.ranges = make(map[uint64]dvServedRange)
+		r.seed = maphash.MakeSeed()
+	}
+	id := maphash.Comparable(r.seed, [2]string{string(w.key), string(w.end)})
+	served, known := r.ranges[id]
+	if !known && len(r.ranges) >= dvMaxRanges {
+		clear(r.ranges)
 	}
 
 	now := time.Now()
