@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// etcd-dv recognizes the first start after a restore by this vote. The patcher cannot pin the code that writes it,
-// because the root module does not require etcdutl.
+// etcd-dv recognizes the first start after a restore by this vote. The patcher does not pin the code that writes it,
+// because that is no part of the server.
 func TestRestoreWritesVoteInFirstTerm(t *testing.T) {
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	db := backend.NewDefaultBackend(zap.NewNop(), backup)

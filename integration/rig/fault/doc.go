@@ -7,6 +7,7 @@
 //   - A [MemoryDisk] runs out of space.
 //   - A [Backup] rolls a member's data directory back to an earlier state.
 //   - [FlipBit] and [DamageRecord] change a member's database file.
+//   - [RunUntilFileOperation] kills a command in the middle of its changes to files.
 //   - A [CPUGroup] limits a member's CPU time, and needs root.
 //
 // Package slowdisk emulates the speed of healthy disks, and power cuts.

@@ -3,14 +3,12 @@ package fault
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -120,31 +118,13 @@ func (g *SyncGate) intercept(fallocate uint32, flags uintptr) error {
 		{Code: ret, K: unix.SECCOMP_RET_USER_NOTIF},
 		{Code: ret, K: fallocate},
 	}
-	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
-		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|flags, uintptr(unsafe.Pointer(&program)))
-	if errno != 0 {
-		return fmt.Errorf("install seccomp filter to delay fsync calls: %w (the kernel and container must allow seccomp notifications)",
-			errno)
+	listener, err := installFilter(filter, flags)
+	if err != nil {
+		return fmt.Errorf("delay fsync calls: %w", err)
 	}
-	go g.serve(os.NewFile(fd, "seccomp"))
+	go g.serve(listener)
 	return nil
 }
-
-// These types mirror the kernel's struct seccomp_notif and struct seccomp_notif_resp.
-type (
-	notification struct {
-		id   uint64
-		pid  uint32
-		_    [20]byte
-		args [6]uint64
-	}
-	reply struct {
-		id    uint64
-		_     [12]byte
-		flags uint32
-	}
-)
 
 // syncsWAL reports whether the intercepted call is on a file of etcd's write-ahead log.
 func (n *notification) syncsWAL() bool { return filepath.Ext(n.path()) == ".wal" }
@@ -157,12 +137,6 @@ func (n *notification) syncsDefragmentation() bool {
 	return strings.HasPrefix(filepath.Base(n.path()), "db.tmp.")
 }
 
-// path returns the name of the file of the intercepted call, or "" if the process has exited.
-func (n *notification) path() string {
-	path, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", n.pid, n.args[0]))
-	return path
-}
-
 // A delayedSync is an intercepted call that continues at the given time.
 type delayedSync struct {
 	due     time.Time
@@ -170,24 +144,13 @@ type delayedSync struct {
 }
 
 // serve handles the notifications of one process until that process exits.
-func (g *SyncGate) serve(listener *os.File) {
+func (g *SyncGate) serve(listener listener) {
 	defer listener.Close()
 	// Go's timers fire up to a millisecond late, so delays are timeouts of ppoll on a thread without
 	// timer slack. The thread exits with this goroutine.
 	runtime.LockOSThread()
 	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // The default slack is only 50µs.
-	conn, _ := listener.SyscallConn()                  // SyscallConn fails only for a nil file.
-	// Resume may send a reply after the listener was closed and its descriptor was reused.
-	// conn.Control does not call the function on a closed file, so the ioctl never reaches the
-	// wrong descriptor.
-	ioctl := func(request uintptr, arg unsafe.Pointer) (ok bool) {
-		_ = conn.Control(func(fd uintptr) {
-			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, request, uintptr(arg))
-			ok = errno == 0
-		})
-		return ok
-	}
-	var waiting []delayedSync // sorted by due
+	var waiting []delayedSync                          // sorted by due
 	polled := []unix.PollFd{{Fd: int32(listener.Fd()), Events: unix.POLLIN}}
 	for {
 		for len(waiting) > 0 && time.Until(waiting[0].due) <= 0 {
@@ -204,15 +167,12 @@ func (g *SyncGate) serve(listener *os.File) {
 		} else if err != nil || polled[0].Revents&unix.POLLHUP != 0 {
 			return
 		}
-		var n notification
-		if !ioctl(unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)) {
-			continue // A signal interrupted the system call, which will be restarted.
+		n, ok := listener.receive()
+		if !ok {
+			continue
 		}
-		// The reply fails only if the system call was interrupted, so the error is ignored.
-		release := func() {
-			ioctl(unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&reply{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}))
-		}
-		if delay, held := g.admit(&n, release); !held {
+		release := func() { listener.release(n) }
+		if delay, held := g.admit(n, release); !held {
 			waiting = append(waiting, delayedSync{time.Now().Add(delay), release})
 			slices.SortFunc(waiting, func(a, b delayedSync) int { return a.due.Compare(b.due) })
 		}
