@@ -24,9 +24,9 @@ const (
 	hookImport = `import dvhooks "github.com/raftdv/dv/raftdv/etcdhook/hooks"`
 
 	// versionFile is generated to tell package hooks that the binary contains the patched
-	// server.
+	// server, and to give it that server's code for stopped members.
 	versionFile = "etcdserver/dv_version.go"
-	versionText = "package etcdserver\n\n" + hookImport + "\n\nfunc init() { dvhooks.MarkHooked(%q) }\n"
+	versionText = "package etcdserver\n\n" + hookImport + "\n\nfunc init() {\n\tdvhooks.MarkHooked(%q)\n\tdvhooks.SetOffline(dvOffline{})\n}\n"
 )
 
 // overlay holds the files that are added to the server, under their paths in its module.

@@ -114,7 +114,7 @@ var leaseHooks = []hook{
 	},
 	{
 		name:    "backend",
-		purpose: "The revocation of a lease forces no commit.",
+		purpose: "The revocation of a lease forces no commit. A database that a restore has fenced gets a clear error.",
 		flag:    "--dv-disable=batch-revocations",
 		pkg:     "storage",
 		in:      "newBackend",

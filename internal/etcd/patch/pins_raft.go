@@ -154,6 +154,13 @@ var raftPins = []pin{
 			"start.",
 	},
 	{
+		hooks:  "force-new-cluster",
+		pkg:    "etcdserver",
+		decls:  "recoverSnapshot EtcdServer.NewUberApplier EtcdServer.Cleanup",
+		ours:   "internal/ops/recovery/save.go",
+		reason: "etcd-dv save finds the database that a forced start would, and applies the log with these parts of a server.",
+	},
+	{
 		hooks:  "prepare-wal",
 		module: raftModule,
 		decls:  "RawNode.Bootstrap",

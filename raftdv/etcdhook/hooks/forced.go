@@ -25,6 +25,30 @@ type Database interface {
 // It does not keep all uncommitted entries, because an isolated leader's log can hold revocations of leases that
 // clients have renewed elsewhere.
 func ForcedCommit(lg *zap.Logger, snapshot *raftpb.Snapshot, log []*raftpb.Entry, commit uint64, db Database) uint64 {
+	term, index := lastKept(snapshot, log, commit, db)
+	lg.Info("raftdv: the forced cluster keeps the log up to this entry",
+		zap.Uint64("last-term", term),
+		zap.Uint64("last-index", index),
+		zap.Uint64("writes-kept-after-commit-index", index-commit))
+	return index
+}
+
+// LastKept returns the term and the index of the last entry that a forced start would keep.
+//
+// Operators compare survivors by these. The revision would mislead them, because a deposed leader can keep more
+// writes that were never committed than its successor has acknowledged.
+func (s Start) LastKept() (term, index uint64) {
+	applied := s.Database.ConsistentIndex()
+	term, index = lastKept(s.Snapshot, s.Log, max(s.Commit, applied), s.Database)
+
+	// The database can have applied entries that had not reached the WAL.
+	if index == applied {
+		term = max(term, s.Database.DVTerm())
+	}
+	return term, index
+}
+
+func lastKept(snapshot *raftpb.Snapshot, log []*raftpb.Entry, commit uint64, db Database) (term, index uint64) {
 	committed := slices.IndexFunc(log, func(e *raftpb.Entry) bool { return e.GetIndex() > commit })
 	if committed < 0 {
 		committed = len(log)
@@ -35,22 +59,14 @@ func ForcedCommit(lg *zap.Logger, snapshot *raftpb.Snapshot, log []*raftpb.Entry
 	if current().Engine.EarlyCommit && !replaced {
 		offered = engine.MaxOffer(log[committed:], peek.WritesKeys)
 	}
-	index := commit + uint64(len(offered))
 
-	term := snapshot.GetMetadata().GetTerm()
+	term = snapshot.GetMetadata().GetTerm()
 	if replaced {
 		term = db.DVTerm()
 	} else if kept := log[:committed+len(offered)]; len(kept) > 0 {
 		term = kept[len(kept)-1].GetTerm()
 	}
-
-	// Operators compare survivors by term and index. The revision would mislead them, because a deposed leader
-	// can keep more writes that were never committed than its successor has acknowledged.
-	lg.Info("raftdv: the forced cluster keeps the log up to this entry",
-		zap.Uint64("last-term", term),
-		zap.Uint64("last-index", index),
-		zap.Int("writes-kept-after-commit-index", len(offered)))
-	return index
+	return term, commit + uint64(len(offered))
 }
 
 // isReplaced reports whether db has applied another entry than log has at that index. etcd applies committed entries

@@ -14,7 +14,17 @@ import (
 
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/etcd/datacheck"
+	"github.com/raftdv/dv/internal/etcd/fence"
 )
+
+// CheckFence is called before the database at path is opened. If an unfinished restore has fenced it, bbolt would
+// call the file invalid, so CheckFence ends the process with the cause instead.
+func CheckFence(lg *zap.Logger, path string) {
+	if f, _ := fence.Read(path); f != nil {
+		lg.Fatal("raftdv: a restore of this member has not finished; if it was interrupted, repeat 'etcd-dv restore'",
+			zap.String("path", path))
+	}
+}
 
 // A WAL is the part of etcd's write-ahead log that stores raft's state.
 type WAL interface {
@@ -22,8 +32,8 @@ type WAL interface {
 }
 
 // FinishRestore is called at every start from a WAL, with the state that was read from it. At the first start after
-// "etcdutl snapshot restore", it discards what the member directory says about positions in the old log, which
-// remains there if only the snapshots and the WAL were replaced. It only logs its failures.
+// a restore, it discards what the member directory says about positions in the old log, which remains there if only
+// the snapshots and the WAL were replaced. It only logs its failures.
 //
 // A restore writes a vote in term 1. Nothing else does, because a new cluster begins in that term and holds its first
 // election in the next. FinishRestore removes that vote from state and the WAL once the rest is durable. A start

@@ -9,6 +9,7 @@ import (
 
 // dvNewBackend replaces backend.New.
 func dvNewBackend(cfg backend.BackendConfig) backend.Backend {
+	dvhooks.CheckFence(cfg.Logger, cfg.Path)
 	if !dvhooks.BatchesRevocations() {
 		return backend.New(cfg)
 	}
