@@ -5,6 +5,9 @@
 // etcd, a configuration file overrides all flags and environment variables, and a setting must not
 // be given both as a flag and as a variable.
 //
+// The subcommands save and restore turn the data directory of a stopped member into a backup, and a
+// backup into a data directory. See docs/operators/recovery.md.
+//
 // The binary must be built with the patched etcd server (see internal/etcd/patch), and otherwise refuses
 // to start a member.
 package main

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdmain"
 
 	"github.com/raftdv/dv/internal/etcd/passwords"
+	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
@@ -14,13 +15,18 @@ import (
 const exitUsage = 2
 
 func main() {
+	if isRecovery(os.Args) {
+		cli.Main(newRecoveryCmd())
+		return
+	}
+
 	cl := parse(os.Args)
 	switch {
 	case cl.subcommand:
 		// A gateway or a proxy has no peers, so there is nothing to configure.
 	case cl.help:
 		// etcd prints its own help below this.
-		fmt.Println(etcdhook.Usage())
+		fmt.Printf("%s\n\n%s\n", recoveryUsage, etcdhook.Usage())
 	case cl.version:
 		printVersion(os.Stdout)
 		return

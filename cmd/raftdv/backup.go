@@ -24,7 +24,7 @@ func newBackupCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup FILE|DIRECTORY|-",
 		Short: "Save a snapshot that has every acknowledged write",
-		Long: `Backup saves a snapshot for "etcdutl snapshot restore" that has every write which was
+		Long: `Backup saves a snapshot for "etcd-dv restore" or etcdutl that has every write which was
 acknowledged before the command began. It takes it from a current member without known
 damage, preferably a follower among the endpoints, and tries the next one if that fails.
 The members may run stock etcd. If authentication is enabled, --user needs the role root.

@@ -3,19 +3,12 @@
 package clients
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -23,7 +16,6 @@ import (
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/netns"
-	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 const (
@@ -31,8 +23,6 @@ const (
 	earlyAnswersFlag = "--dv-early-answers=on"
 	// abandonAfter is when the clients of these tests give up a write that can no longer be committed.
 	abandonAfter = 2 * time.Second
-	// backupPage has the procedures that these tests follow.
-	backupPage = "docs/operators/backup.md"
 )
 
 func (c *testCluster) build(p cluster.Program) string {
@@ -125,7 +115,7 @@ func TestSurvivingLeaderHasAllAcknowledgedWrites(t *testing.T) {
 	}
 }
 
-func TestOnlyDocumentedCopyOfSurvivingLeaderSavesEarlyAnswers(t *testing.T) {
+func TestOnlyDirectoryOfSurvivingLeaderHasEarlyAnswers(t *testing.T) {
 	t.Parallel()
 	c, leader, acknowledged := loseMajority(t, size, earlyAnswersFlag)
 
@@ -137,10 +127,12 @@ func TestOnlyDocumentedCopyOfSurvivingLeaderSavesEarlyAnswers(t *testing.T) {
 	dir := t.TempDir()
 	c.expectNoBackup(c.backupCommand("--survivor", dir), dir, "runs with "+earlyAnswersFlag)
 
+	status, err := leader.Status(c.ctx)
+	c.check(err)
 	leader.Kill()
-	chosen := c.snapshotCopy(leader)
-	if chosen.Kept == 0 {
-		t.Error("the copy reports no writes after its commit index")
+	chosen := c.saveAsDocumented(leader)
+	if chosen.Index <= status.RaftIndex {
+		t.Errorf("the backup ends at index %d, and has no writes after the commit index %d", chosen.Index, status.RaftIndex)
 	}
 	c.check(verifyRestored(t, chosen.snapshot, acknowledged))
 }
@@ -222,98 +214,6 @@ func TestMemberForcesAgainUnlessAddedVotersAreMajority(t *testing.T) {
 	expectMembers(3)
 }
 
-// A candidate is the result of the documented commands for one survivor.
-type candidate struct {
-	Term     uint64 `json:"last-term"`
-	Index    uint64 `json:"last-index"`
-	Kept     int    `json:"writes-kept-after-commit-index"`
-	snapshot string
-}
-
-func compareCandidates(a, b candidate) int {
-	return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index))
-}
-
-// stepCommands matches the block of commands in a numbered step.
-var stepCommands = regexp.MustCompile(`(?m)(^ {7}.*\n)+`)
-
-// documented returns the blocks of commands in a section of backupPage, which must have want of them.
-func (c *testCluster) documented(heading string, want int) []string {
-	c.t.Helper()
-	page, err := os.ReadFile(filepath.Join("../../..", backupPage))
-	c.check(err)
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n#")
-
-	blocks := stepCommands.FindAllString(section, -1)
-	if len(blocks) != want {
-		c.t.Fatalf("the section %q has %d blocks of commands, want %d", heading, len(blocks), want)
-	}
-	return blocks
-}
-
-// shell runs script in dir. Its environment has only env, and a PATH with the programs that backupPage uses.
-func (c *testCluster) shell(dir, script string, env ...string) (string, error) {
-	c.t.Helper()
-	path := []string{filepath.Dir(c.Members()[0].Binary())}
-	for _, p := range []cluster.Program{cluster.Etcdctl, cluster.Etcdutl, cluster.Tool} {
-		if strings.Contains(script, p.Name+" ") {
-			path = append(path, filepath.Dir(c.build(p)))
-		}
-	}
-
-	cmd := exec.CommandContext(c.ctx, "sh", "-c", script)
-	cmd.Dir = dir
-	cmd.Env = append(slices.Clip(env), "PATH="+strings.Join(append(path, os.Getenv("PATH")), ":"))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.WaitDelay = time.Second
-
-	output, err := cmd.CombinedOutput()
-	if err != nil && cmd.Process != nil {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // A copy of a member may still be running.
-	}
-	if err != nil {
-		return "", fmt.Errorf("%s\nfailed: %w\n%s", script, err, output)
-	}
-	return strings.TrimSpace(string(output)), nil
-}
-
-// snapshotCopy runs the documented commands that save a snapshot of a copy of the stopped member m.
-func (c *testCluster) snapshotCopy(m *cluster.Member, env ...string) candidate {
-	c.t.Helper()
-	dir := c.t.TempDir()
-	script := c.documented("Recover from a lost quorum", 1)[0]
-	output, err := c.shell(dir, script, append(slices.Clip(env), "DATA_DIR="+m.DataDir())...)
-	c.check(err)
-
-	result := candidate{snapshot: filepath.Join(dir, "backup.db")}
-	lines := strings.Split(output, "\n")
-	c.check(json.Unmarshal([]byte(lines[len(lines)-1]), &result))
-	return result
-}
-
-// restoreAsDocumented restores the snapshot at all members, which must be stopped, and waits for a healthy cluster.
-func (c *testCluster) restoreAsDocumented(snapshot string, env ...string) {
-	c.t.Helper()
-	steps := c.documented("Restore the cluster", 2)
-	members, _ := c.Bootstrap()
-	env = append(slices.Clip(env), "CLUSTER="+members, "NEW_TOKEN=restored", "ENDPOINTS="+strings.Join(c.Endpoints(), ","))
-
-	for _, m := range c.Members() {
-		dir := c.t.TempDir()
-		c.check(os.Link(snapshot, filepath.Join(dir, "backup.db")))
-		c.check(os.MkdirAll(m.DataDir(), 0o700))
-		own := []string{"NAME=" + m.Name, "PEER_URL=" + m.PeerURL, "DATA_DIR=" + m.DataDir()}
-		c.check(errorOf(c.shell(dir, steps[0], slices.Concat(env, own)...)))
-	}
-	for _, m := range c.Members() {
-		c.check(m.Start())
-	}
-
-	dir := c.t.TempDir()
-	poll.NoError(c.t, "a healthy cluster", func() error { return errorOf(c.shell(dir, steps[1], env...)) })
-}
-
 // logIn makes the cluster's later clients act as user.
 func (c *testCluster) logIn(user, password string) error {
 	c.SetAuthToken("")
@@ -333,57 +233,6 @@ func verifyRestored(t *testing.T, snapshot string, acknowledged *ledger.Ledger) 
 
 	c.check(fault.OpenSnapshot(c.Cluster, snapshot).Restore(m))
 	return c.verifyAlone(m, acknowledged, m.Binary())
-}
-
-func TestDocumentedRecoveryFromRestartedSurvivorKeepsWritesAndPasswords(t *testing.T) {
-	t.Parallel()
-	c := start(t, cluster.Config{Size: size, TLS: true, Args: []string{"--bcrypt-cost=4"}})
-	survivor, followers := c.roles()
-
-	cli := c.client(survivor)
-	c.check(errorOf(cli.UserAdd(c.ctx, "root", "secret")))
-	c.check(errorOf(cli.UserGrantRole(c.ctx, "root", "root")))
-	c.check(errorOf(cli.AuthEnable(c.ctx)))
-	c.check(c.logIn("root", "secret"))
-
-	asRoot := c.client(survivor)
-	acknowledged := ledger.New("ledger/")
-	for i := range 20 {
-		c.check(errorOf(acknowledged.Put(c.ctx, asRoot, fmt.Sprint(acknowledged.Prefix(), i), 1)))
-	}
-
-	// The survivor is killed first, so that its database is likely to lack the last writes.
-	survivor.Kill()
-	for _, m := range followers {
-		m.Kill()
-		c.check(os.RemoveAll(m.DataDir()))
-	}
-
-	const started = "starting etcd server"
-	c.check(survivor.Start())
-	c.await("the survivor's restart", func(context.Context) bool { return c.countInLog(survivor, started) > 1 })
-
-	// The shortcut fails, and must lead to the page.
-	dir := t.TempDir()
-	c.expectNoBackup(c.backupCommand("--survivor", "--user=root:secret", "--command-timeout=1s", dir), dir, backupPage)
-	survivor.Kill()
-
-	// The page has the reader export these. The member's own settings must not reach its copy either.
-	env := []string{"ETCDCTL_USER=root:secret"}
-	for _, flag := range []string{"cacert", "cert", "key"} {
-		env = append(env, "ETCDCTL_"+strings.ToUpper(flag)+"="+c.Flags()[flag])
-	}
-	chosen := c.snapshotCopy(survivor, append(slices.Clip(env), "ETCD_DATA_DIR="+survivor.DataDir())...)
-	c.restoreAsDocumented(chosen.snapshot, env...)
-
-	if c.logIn("root", "wrong") == nil {
-		t.Error("the restored cluster accepts a wrong password")
-	}
-	c.check(c.logIn("root", "secret"))
-	for _, m := range c.Members() {
-		c.check(acknowledged.Verify(c.ctx, c.client(m)))
-	}
-	c.check(errorOf(c.client().Put(c.ctx, "key", "after the recovery")))
 }
 
 // deposeWithLongLog starts a cluster, and isolates its leader, which appends many puts of "key" that are never
@@ -450,10 +299,10 @@ func TestDocumentedChoicePrefersSuccessorToDeposedLeaderWithLongerLog(t *testing
 	followers[1].Kill()
 	followers[0].Kill()
 
-	stale := c.snapshotCopy(deposed)
-	current := c.snapshotCopy(followers[0])
+	stale := c.saveAsDocumented(deposed)
+	current := c.saveAsDocumented(followers[0])
 	if stale.Index <= current.Index {
-		t.Fatalf("the leader was deposed before it appended the writes: its copy is %+v, and the other is %+v", stale, current)
+		t.Fatalf("the leader was deposed before it appended the writes: its backup is %+v, and the other is %+v", stale, current)
 	}
 
 	chosen := slices.MaxFunc([]candidate{stale, current}, compareCandidates)

@@ -3,6 +3,7 @@ package version
 import (
 	"cmp"
 	"runtime/debug"
+	"time"
 )
 
 // devel is the version of a binary that was built without version control information.
@@ -26,3 +27,15 @@ func Version() string {
 }
 
 func fromBuildInfo(info *debug.BuildInfo) string { return cmp.Or(info.Main.Version, devel) }
+
+// Committed returns the time of the commit from which the binary was built, or zero if that is unknown.
+func Committed() (t time.Time) {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			if s.Key == "vcs.time" {
+				t, _ = time.Parse(time.RFC3339, s.Value)
+			}
+		}
+	}
+	return t
+}

@@ -188,7 +188,7 @@ func (j *job) pass(m *survey.Member, reason error) {
 	j.passed = append(j.passed, fmt.Errorf("%s: %w", m.Label(), reason))
 }
 
-const copyAdvice = "start copies of the survivors, as in docs/operators/backup.md#recover-from-a-lost-quorum"
+const copyAdvice = "stop the survivors and save them with 'etcd-dv save', as in docs/operators/recovery.md#recover-from-a-lost-quorum"
 
 // advice says what to do when all candidates have failed.
 func (j *job) advice() string {

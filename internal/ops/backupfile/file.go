@@ -130,6 +130,9 @@ func (f *File) Close() error {
 	return f.failed(err)
 }
 
+// Path returns the path that [File.Publish] would give the backup.
+func (f *File) Path(label Label) string { return filepath.Join(f.dir, label.name(f.name)) }
+
 // Publish closes the file, makes it durable under its final name, and returns its path. It replaces a file of that
 // name. A doubtful backup has a mark before its extension, as in backup.doubtful.db, so it replaces no sound one.
 func (f *File) Publish(label Label) (string, error) {
@@ -137,7 +140,7 @@ func (f *File) Publish(label Label) (string, error) {
 		return "", err
 	}
 
-	path := filepath.Join(f.dir, label.name(f.name))
+	path := f.Path(label)
 	if err := os.Rename(f.PartialPath(), path); err != nil {
 		return "", f.failed(err)
 	}
