@@ -23,6 +23,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/raftdv/dv/internal/dev/testenv"
+	"github.com/raftdv/dv/internal/ops/recovery"
 )
 
 const (
@@ -191,6 +192,33 @@ func TestRepeatedRestoreChangesNothing(t *testing.T) {
 	m.start()
 	m.stop()
 	refuse(t, explicit, "must not forget")
+
+	// The WAL still shows that, after the database is lost and another restore has failed.
+	must(t, os.Remove(database))
+	refuse(t, explicit, "must not forget")
+	info, err := os.Stat("backup.db")
+	must(t, err)
+	copyFile(t, "backup.db", "flipped.db")
+	overwrite(t, "flipped.db", info.Size()-8, 8)
+	if _, err := run(t, restoreLone+"flipped.db"); !strings.Contains(fmt.Sprint(err), "cannot start until") {
+		t.Errorf("the command returned %v", err)
+	}
+	refuse(t, explicit, "must not forget")
+}
+
+func TestRestoreIsRefusedDuringSave(t *testing.T) {
+	stoppedLone(t)
+	var tried bool
+	_, err := recovery.Save(t.Context(), recovery.Directory{Data: "m0"}, "other.db", func(uint64, uint64, string) {
+		if !tried {
+			refuse(t, restoreLone+"backup.db", "another save or restore")
+		}
+		tried = true
+	})
+	if err != nil || !tried {
+		t.Errorf("Save returned %v, and has reported progress: %v", err, tried)
+	}
+	succeed(t, restoreLone+"backup.db")
 }
 
 func TestRestoreNamesOmittedMembersAndAlarms(t *testing.T) {

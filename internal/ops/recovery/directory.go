@@ -32,6 +32,26 @@ func (d Directory) segments() ([]string, error) {
 	return list(d.wal(), isSegment)
 }
 
+// lock locks the data directory against other saves and restores until the result is closed. how is syscall.LOCK_SH or
+// syscall.LOCK_EX.
+func (d Directory) lock(how int) (*os.File, error) {
+	dir, err := os.Open(d.Data)
+	if err != nil {
+		return nil, explainAccess(err)
+	}
+
+	// Other errors are ignored, because some network file systems lock no directories.
+	if errors.Is(syscall.Flock(int(dir.Fd()), how|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
+		dir.Close()
+		return nil, d.busy()
+	}
+	return dir, nil
+}
+
+func (d Directory) busy() error {
+	return fmt.Errorf("another save or restore is using %s: wait until it has ended", d.Data)
+}
+
 // lockDatabase keeps the member from opening the database at path until the result is closed. It fails if the member
 // has opened it already. It returns nil if there is no database.
 func lockDatabase(path string) (*os.File, error) {

@@ -54,7 +54,7 @@ func inspect(dir Directory) (*oldData, error) {
 		return nil, err
 	}
 	if f != nil {
-		return inspectFenced(dir, f)
+		return inspectFenced(dir, f, lastSegment)
 	}
 
 	db, err := summarize(dir.database())
@@ -90,11 +90,14 @@ func describe(db *summary, lastSegment string) *oldData {
 	return old
 }
 
-func inspectFenced(dir Directory, f *fence.Fence) (*oldData, error) {
+func inspectFenced(dir Directory, f *fence.Fence, lastSegment string) (*oldData, error) {
 	x := exchange{dir: Directory{Data: dir.Data, WAL: f.WALDir}, fence: *f}
 	switch {
 	case !x.hasMovedFiles():
-		return &oldData{fence: f}, nil
+		// The member had no database, but may have a WAL.
+		old := describe(new(summary), lastSegment)
+		old.fence = f
+		return old, nil
 	case f.WALDir == dir.WAL:
 		return &oldData{fence: f, resume: true, revision: f.Revision - 1}, nil
 	case f.WALDir == "":

@@ -3,7 +3,6 @@ package recovery
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -225,24 +224,22 @@ func (r *restore) write(ctx context.Context, x *exchange) error {
 	return x.finish()
 }
 
-// lock creates the data directory if need be, and keeps other restores out of it until the result is closed.
+// lock creates the data directory if need be, and keeps other commands out of it until the result is closed.
 func (r *restore) lock(o owner) (*os.File, error) {
 	if err := o.mkdirAll(r.Dir.Data); err != nil {
 		return nil, err
 	}
-	dir, err := os.Open(r.Dir.Data)
+	lock, err := r.Dir.lock(syscall.LOCK_EX)
 	if err != nil {
 		return nil, err
 	}
 
-	// Some network file systems lock no directories. Another restore may also have ended since the inspection.
-	busy := errors.Is(syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
-	current, _ := fence.Read(r.Dir.database())
-	if busy || !sameFence(current, r.old.fence) {
-		dir.Close()
-		return nil, fmt.Errorf("another restore is changing %s: wait until it has ended", r.Dir.Data)
+	// Another restore may have ended since the inspection.
+	if current, _ := fence.Read(r.Dir.database()); !sameFence(current, r.old.fence) {
+		lock.Close()
+		return nil, r.Dir.busy()
 	}
-	return dir, nil
+	return lock, nil
 }
 
 func sameFence(a, b *fence.Fence) bool { return a == b || (a != nil && b != nil && *a == *b) }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -56,6 +57,13 @@ func Save(ctx context.Context, dir Directory, path string, progress Progress) (*
 	if err != nil {
 		return nil, err
 	}
+
+	// A restore would not notice such a member, which would then go on with the replaced database.
+	dirLock, err := dir.lock(syscall.LOCK_SH)
+	if err != nil {
+		return nil, err
+	}
+	defer dirLock.Close()
 
 	if isWithin(path, dir.member()) || isWithin(path, dir.wal()) {
 		return nil, fmt.Errorf("%w: %s is among the member's own files: name a file elsewhere", backupfile.ErrInvalidPath, path)
