@@ -123,7 +123,8 @@ func TestDocumentedPipelineOverwritesNothingIfItFails(t *testing.T) {
 	testenv.Require(t, testenv.Programs("bash", "age", "age-keygen", "rclone")...)
 	c := start(t, cluster.Config{Size: 1})
 	dir := t.TempDir()
-	c.check(os.WriteFile(filepath.Join(dir, "script"), []byte(c.published(backupPage, `(?m)(^    set -o pipefail\n(?:    .*\n)+)`)), 0o600))
+	script := c.published("docs/operators/backup.md", `(?m)(^    set -o pipefail\n(?:    .*\n)+)`)
+	c.check(os.WriteFile(filepath.Join(dir, "script"), []byte(script), 0o600))
 
 	recipient, err := c.shell(dir, "age-keygen -o key 2>/dev/null && age-keygen -y key")
 	c.check(err)
