@@ -214,12 +214,20 @@ func (x *exchange) removeUnusedParts() error {
 			_ = os.Remove(part.database())
 		}
 
-		// Anything else may be the only copy of some data, and these calls remove only empty directories.
-		for _, dir := range []string{part.snap(), part.member(), part.Data} {
-			_ = os.Remove(dir)
-		}
+		removeEmpty(part.Data) // Any other file may be the only copy of some data.
 	}
 	return err
+}
+
+// removeEmpty removes the directories in the tree at dir that contain no file.
+func removeEmpty(dir string) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.IsDir() {
+			removeEmpty(filepath.Join(dir, e.Name()))
+		}
+	}
+	_ = syscall.Rmdir(dir)
 }
 
 // keepOld takes step 3.
