@@ -138,9 +138,6 @@ check: ## Run the linters and check compatibility, generated code and repository
 	$(PATCH)
 	@# The linter does not support -modfile, so a workspace links the patched server.
 	{ sed -n '/^go /p; s|=> ./.build/|=> ./|p' .build/go.mod; echo 'use ..'; } >.build/lint.work
-	@# A workspace also sees an unused genproto that Pebble requires, whose packages have since moved to other modules.
-	mkdir -p .build/genproto && echo 'module google.golang.org/genproto' >.build/genproto/go.mod
-	echo 'replace google.golang.org/genproto => ./genproto' >>.build/lint.work
 	lint=$$($(LINT_PATH)) && GOWORK=$(CURDIR)/.build/lint.work $$lint run --build-tags patched $(PATCHED)
 	go vet -tags byzantine ./raftdv/etcdhook/hooks ./internal/transport/auditor
 	for os in $(CROSS); do GOOS=$$os go vet $(PORTABLE); done

@@ -71,7 +71,7 @@ type Config struct {
 	LeaderPriority int
 
 	// DisableRetry passes proposals to raft once, so that they may be lost when the leader changes.
-	// Set it if proposals are valid only while their proposer leads.
+	// Set it if all proposals are valid only while their proposer leads, or use [Node.ProposeInTerm].
 	// raft.Config.DisableProposalForwarding implies it.
 	DisableRetry bool
 	// RetryTimeout limits the retries of a proposal or read whose context has no deadline. The

@@ -112,8 +112,9 @@
 //
 // To judge its disk, a Node syncs a small file in Config.Dir every 2s. It also reports a hung disk if that fails, or if
 // the program holds a Ready for 0.7s. Health moves no leadership, but elections prefer a healthy member. The command
-// sends no test write, so it misses a stuck program until the next Ready, and one that stalls after Advance. Its
-// --wait should be a minute or more, because a Node tests new connections only every 30s.
+// sends no test write, so it misses a stuck program until the next Ready, and one that stalls after Advance unless its
+// storage is an [ApplyReporter]. Its --wait should be a minute or more, because a Node tests new connections only every
+// 30s.
 //
 // # Recovering from a lost quorum
 //

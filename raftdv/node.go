@@ -28,7 +28,8 @@ import (
 type Node struct {
 	cfg       Config
 	storage   raft.Storage
-	logger    *slog.Logger // for the failure that stops the node, and for raft if it has no logger
+	reporter  ApplyReporter // the storage, or nil
+	logger    *slog.Logger  // for the failure that stops the node, and for raft if it has no logger
 	raft      *rawNode
 	transport *transport.Transport
 	cluster   *cluster
@@ -124,6 +125,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, bootstrap bool) (*Node
 		readmitted: make(chan struct{}, 1),
 		catchingUp: make(chan struct{}, 1),
 	}
+	n.reporter, _ = c.Storage.(ApplyReporter)
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.leader.Store(&leadership{changed: make(chan struct{})})
 	n.reads.init()
@@ -382,7 +384,7 @@ func (r *receiver) Process(ctx context.Context, m *raftpb.Message) error {
 	if forwarded || m.GetType() == raftpb.MsgReadIndex {
 		r.pacer.asked.Set(time.Now())
 	}
-	if forwarded && !r.limit.admitEach(m) {
+	if (*Node)(r).hasNoRoomFor(m) || (forwarded && !r.limit.admitEach(m)) {
 		if engine.IsAttempt(m) {
 			return raft.ErrProposalDropped
 		}

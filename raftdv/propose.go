@@ -1,7 +1,9 @@
 package raftdv
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -28,6 +30,10 @@ var (
 	// ErrBusy means that 65,536 reads are pending.
 	ErrBusy = wire.ErrBusy
 )
+
+// ErrNotLeader means that a proposal was valid only while this member led in a certain term, and that it is not and
+// never will be committed.
+var ErrNotLeader = errors.New("this member does not lead in that term")
 
 // Propose proposes that data be appended to the log. As with raft.Node.Propose, it blocks while
 // there is no leader, returns before the entry is committed, and keeps data, which must not be
@@ -65,6 +71,33 @@ func (n *Node) Propose(ctx context.Context, data []byte) error {
 		LimitedBytes: uint64(len(data)),
 		Unbound:      func(ctx context.Context) error { return n.raft.Propose(ctx, data) },
 	})
+}
+
+// ProposeInTerm appends data to the log if this member leads in the given term, and otherwise returns [ErrNotLeader].
+// The proposal is neither forwarded nor retried, so no entry of another term ever holds it. It may overtake proposals
+// that wait for a retry.
+//
+// During a transfer of leadership, ProposeInTerm returns raft.ErrProposalDropped. Its limits are those of Propose.
+// If ctx ends or the node stops, the entry may still be appended.
+func (n *Node) ProposeInTerm(ctx context.Context, term uint64, data []byte) error {
+	if err := checkSize(data); err != nil {
+		return err
+	}
+	if !n.limit.admit(uint64(len(data))) {
+		return raft.ErrProposalDropped
+	}
+
+	refusal, err := call(ctx, n.raft, func() error {
+		if s := n.raft.rn.BasicStatus(); s.RaftState != raft.StateLeader || s.GetTerm() != term {
+			return ErrNotLeader
+		}
+		return n.raft.stepProposal(proposalOf(&raftpb.Entry{Data: data}))
+	})
+	if err := cmp.Or(err, refusal); err != nil {
+		n.limit.cancel(uint64(len(data)))
+		return err
+	}
+	return nil
 }
 
 // ProposeConfChange proposes a configuration change, and retries it as Propose does. A change that
@@ -107,10 +140,17 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 	})
 }
 
+func checkSize(data []byte) error {
+	if len(data) > MaxProposal {
+		return fmt.Errorf("raftdv: entry of %d bytes exceeds the limit of %d: %w", len(data), MaxProposal, ErrTooLarge)
+	}
+	return nil
+}
+
 // propose proposes p, whose field Until it sets.
 func (n *Node) propose(ctx context.Context, p transport.Proposal) error {
-	if size := len(p.Entry.Data); size > MaxProposal {
-		return fmt.Errorf("raftdv: entry of %d bytes exceeds the limit of %d: %w", size, MaxProposal, ErrTooLarge)
+	if err := checkSize(p.Entry.Data); err != nil {
+		return err
 	}
 
 	// The transport would queue the proposal until there is a leader, but raft.Node blocks.

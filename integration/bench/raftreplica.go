@@ -55,9 +55,9 @@ func startReplica(env *raftEnv) (*raftMember, error) {
 // A replicaMachine passes commands to the benchmark's state machine. Its snapshots are empty.
 type replicaMachine struct{ env *raftEnv }
 
-func (m replicaMachine) Apply(command []byte) struct{} {
+func (m replicaMachine) Apply(_ uint64, command []byte) (struct{}, error) {
 	m.env.apply(command)
-	return struct{}{}
+	return struct{}{}, nil
 }
 
 func (replicaMachine) Save() func(io.Writer) error { return func(io.Writer) error { return nil } }

@@ -15,9 +15,9 @@ import (
 // discard is a state machine without a state.
 type discard struct{}
 
-func (discard) Apply([]byte) struct{}       { return struct{}{} }
-func (discard) Save() func(io.Writer) error { return func(io.Writer) error { return nil } }
-func (discard) Restore(io.Reader) error     { return nil }
+func (discard) Apply(uint64, []byte) (struct{}, error) { return struct{}{}, nil }
+func (discard) Save() func(io.Writer) error            { return func(io.Writer) error { return nil } }
+func (discard) Restore(io.Reader) error                { return nil }
 
 // BenchmarkPropose commits commands of 256 bytes at the leader of three members, which share this process, the loopback
 // interface and the disk of the temporary directory.

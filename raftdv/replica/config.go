@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"path/filepath"
 	"time"
 
@@ -27,24 +28,30 @@ type Config struct {
 	ID fabric.MemberID
 
 	// SnapshotAfter is the number of bytes that the log takes in memory between two snapshots. The default is 64 MiB.
-	// Raise it if the state is much larger than that, or the replica spends its time saving it.
-	//
-	// The replica normally holds 1.25 times as much, and a leader up to MaxCatchUpBytes more. If the log grows by 16
-	// times as much while one snapshot is being written, the member pauses until the snapshot is complete.
+	// Raise it if a state in memory is much larger than that, or the replica spends its time saving it. For a
+	// DurableMachine, it only says how often the log is compacted. The package comment has the bounds on memory.
 	SnapshotAfter int64
 
 	// Disk stores the log and the snapshots. The default is DirDisk(Dir). Set it to inject faults or delays in a test.
 	Disk Disk
+
+	// maxBacklog replaces defaultMaxBacklog in tests.
+	maxBacklog int64
 }
 
 const (
 	defaultSnapshotAfter = 64 << 20
 	defaultTimeout       = 10 * time.Second
+	defaultTickInterval  = 100 * time.Millisecond
+	// defaultMaxBacklog is the size of the committed entries that may wait for the state machine before the member
+	// takes no more.
+	defaultMaxBacklog = 64 << 20
 
 	electionTicks = 10
-	// maxMessageBytes and maxInflightMessages limit the appends on their way to each follower.
-	maxMessageBytes     = 1 << 20
+	// The appends on their way to a follower have at most as many bytes as a backlog, in at most maxInflightMessages.
+	// One has at most the share messageShare of that, which is 1 MiB.
 	maxInflightMessages = 512
+	messageShare        = 64
 	// maxUncommittedBytes limits the commands that a leader has accepted but not committed.
 	maxUncommittedBytes = 256 << 20
 )
@@ -52,11 +59,15 @@ const (
 func (c Config) withDefaults() Config {
 	c.SnapshotAfter = cmp.Or(c.SnapshotAfter, defaultSnapshotAfter)
 	c.RetryTimeout = cmp.Or(c.RetryTimeout, defaultTimeout)
+	c.TickInterval = cmp.Or(c.TickInterval, defaultTickInterval)
+	c.maxBacklog = cmp.Or(c.maxBacklog, defaultMaxBacklog)
 	if c.Disk == nil {
 		c.Disk = DirDisk(c.Dir)
 	}
 	return c
 }
+
+func (c *Config) electionTimeout() time.Duration { return electionTicks * c.TickInterval }
 
 // validate returns an error that lists every problem of c, except for those that the Node reports.
 func (c *Config) validate() error {
@@ -88,13 +99,15 @@ func (c *Config) nodeDir(cluster uint64) string {
 }
 
 // startNode starts the Node on s.
-func (c *Config) startNode(s *storage) (*raftdv.Node, error) {
+func (c *Config) startNode(s raft.Storage) (*raftdv.Node, error) {
 	raftConfig := &raft.Config{
 		ID:                        uint64(c.ID),
 		Storage:                   s,
 		ElectionTick:              electionTicks,
 		HeartbeatTick:             1,
-		MaxSizePerMsg:             maxMessageBytes,
+		MaxSizePerMsg:             uint64(c.maxBacklog / messageShare),
+		MaxCommittedSizePerReady:  math.MaxUint64, // The backlog counts all that is committed.
+		MaxInflightBytes:          uint64(c.maxBacklog),
 		MaxInflightMsgs:           maxInflightMessages,
 		MaxUncommittedEntriesSize: maxUncommittedBytes,
 		PreVote:                   true,

@@ -35,7 +35,7 @@ func Create(cfg Config) error {
 }
 
 func createLog(cfg *Config, s *storage) error {
-	if _, err := os.Stat(cfg.nodeDir(cfg.Network.ClusterID)); err == nil || !s.log.isEmpty() {
+	if isUsed(cfg, s) {
 		return errors.New("the directory has been used: call Create only once, for a new cluster, and not at each start")
 	}
 	entries, err := firstEntries(cfg)
@@ -48,6 +48,12 @@ func createLog(cfg *Config, s *storage) error {
 
 	last := entries[len(entries)-1]
 	return s.save(&raft.Ready{HardState: &raftpb.HardState{Term: last.Term, Commit: last.Index}, Entries: entries, MustSync: true})
+}
+
+// isUsed reports whether the directory has a log, or has been opened.
+func isUsed(cfg *Config, s *storage) bool {
+	_, err := os.Stat(cfg.nodeDir(cfg.Network.ClusterID))
+	return err == nil || !s.log.isEmpty()
 }
 
 // firstEntries returns the entries that add the first voters, as raft.StartNode writes them. A later member replays them,

@@ -19,9 +19,9 @@ import (
 // A counter is a state machine that counts the bytes of its commands.
 type counter struct{ total int64 }
 
-func (c *counter) Apply(command []byte) int64 {
+func (c *counter) Apply(_ uint64, command []byte) (int64, error) {
 	c.total += int64(len(command))
-	return c.total
+	return c.total, nil
 }
 
 func (c *counter) Save() func(io.Writer) error {

@@ -22,11 +22,22 @@ import (
 //	snapshot-ID  a snapshot
 //	node-CLUSTER the files of the Node
 //
-// Segments and snapshots are sequences of records in LevelDB's log format, which has a checksum for every 32 KiB.
-// A record of the log is a recordHeader, followed by a raftpb.Message that has only Entries. A snapshot has two
-// records: a raftpb.SnapshotMetadata, and what the state machine has written. Integers are little-endian.
+// Segments and snapshots are sequences of records, as package record writes them. Its checksums cover at most 32 KiB
+// each, so both also have an XXH64 of the whole. Integers are little-endian.
+//
+// A record of the log is a recordHeader, a raftpb.Message that has only Entries, and the XXH64 of the two.
+//
+// A snapshot has three records. The first is snapshotMagic, the format's version, a byte that is 1 if the snapshot has
+// a state, and a raftpb.SnapshotMetadata. The second is what the state machine has written, and the third is the XXH64
+// of the other two. A backup is such a file. A snapshot without a state, a checkpoint, only says that a DurableMachine
+// has reached its index.
+//
+// Format 1 lacks each XXH64, and the first record of its snapshots is only the metadata.
 const (
-	formatVersion = 1
+	formatVersion = 2
+	checksumSize  = 8
+	// snapshotMagic begins with a byte that no protocol buffer begins with.
+	snapshotMagic = "\x00dv-replica"
 
 	labelFile      = "dv-replica"
 	segmentPrefix  = "log-"
@@ -51,6 +62,14 @@ type label struct {
 	// Synced is the number of a durable record: the first of the newest segment, or the last of a log that was closed.
 	// It reveals that the end of the log is missing.
 	Synced uint64 `json:"synced"`
+	// Checked is the number of the first record that has an XXH64. It is 0 in format 1.
+	Checked uint64 `json:"checked,omitempty"`
+
+	// Machine is a random number in the positions of the directory's DurableMachine, or 0 if it has had none.
+	Machine uint64 `json:"machine,omitempty"`
+	// Restoring is the ID of the last snapshot that this machine has begun to restore. While that is the current
+	// snapshot, the machine's position says nothing about its state.
+	Restoring uint64 `json:"restoring,omitempty"`
 }
 
 func readLabel(dir string) (label, error) {
@@ -63,7 +82,7 @@ func readLabel(dir string) (label, error) {
 	}
 
 	var l label
-	if json.Unmarshal(content, &l) != nil || l.Mark == 0 {
+	if json.Unmarshal(content, &l) != nil || l.Mark == 0 || (l.Version >= 2) != (l.Checked > 0) {
 		return label{}, damaged(labelFile, "is malformed")
 	}
 	return l, nil

@@ -44,7 +44,7 @@ func TestDirectoryOfFormat1StaysReadable(t *testing.T) {
 func TestDirectoryOfLaterFormatIsRefusedAndLeftUnchanged(t *testing.T) {
 	inCluster(t, 1, func(c *cluster) {
 		cfg := c.withSample("format1")
-		must(c, os.WriteFile(filepath.Join(cfg.Dir, "dv-replica"), []byte(`{"version":2,"mark":"new"}`), 0o600))
+		must(c, os.WriteFile(filepath.Join(cfg.Dir, "dv-replica"), []byte(`{"version":3,"mark":"new"}`), 0o600))
 		before := readDirectory(c.T, cfg.Dir)
 
 		wantError(c.T, c.open(cfg, new(list)), format.ErrLater, false)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,32 +54,84 @@ func wantRefusal(t *testing.T, err error, text string) {
 
 // A list is a state machine that keeps its commands. The result of each is its position, from 1.
 type list struct {
-	commands   []string
-	restores   int
-	beforeSave func() error // if not nil, is called before a snapshot is written
+	commands []string
+	indexes  []uint64 // of the commands that this value has applied
+	restores int
+	saves    atomic.Int64
+
+	// before, if not nil, is called first in each method and in the function of Save, whose name is "write". The
+	// method fails with its error.
+	before func(method string) error
+	// disk, if not nil, makes the list a DurableMachine.
+	disk *listDisk
 }
 
-func (l *list) Apply(command []byte) int {
+// A listDisk holds what a durable list has committed.
+type listDisk struct {
+	commands []string
+	position []byte
+}
+
+func (l *list) enter(method string) error {
+	if l.before == nil {
+		return nil
+	}
+	return l.before(method)
+}
+
+func (l *list) Apply(index uint64, command []byte) (int, error) {
+	if err := l.enter("Apply"); err != nil {
+		return 0, err
+	}
 	l.commands = append(l.commands, string(command))
-	return len(l.commands)
+	l.indexes = append(l.indexes, index)
+	return len(l.commands), nil
 }
 
 func (l *list) Save() func(io.Writer) error {
+	l.enter("Save")
+	l.saves.Add(1)
 	commands := l.commands
 	return func(w io.Writer) error {
-		if l.beforeSave != nil {
-			if err := l.beforeSave(); err != nil {
-				return err
-			}
+		if err := l.enter("write"); err != nil {
+			return err
 		}
 		return json.NewEncoder(w).Encode(commands)
 	}
 }
 
+// Restore is not atomic: it leaves the disk with a wrong state at the old position until the next Commit.
 func (l *list) Restore(r io.Reader) error {
+	if l.disk != nil {
+		l.disk.commands = []string{"half restored"}
+	}
+	if err := l.enter("Restore"); err != nil {
+		return err
+	}
 	l.restores++
 	l.commands = nil
 	return json.NewDecoder(r).Decode(&l.commands)
+}
+
+type durableList struct{ *list }
+
+func (l durableList) Position() ([]byte, error) { return l.disk.position, l.enter("Position") }
+
+func (l durableList) Commit(position []byte) error {
+	if err := l.enter("Commit"); err != nil {
+		return err
+	}
+	*l.disk = listDisk{commands: slices.Clip(l.commands), position: position}
+	return nil
+}
+
+// machine returns l with the methods that its disk calls for.
+func (l *list) machine() StateMachine[int] {
+	if l.disk == nil {
+		return l
+	}
+	l.commands = l.disk.commands
+	return durableList{l}
 }
 
 // A cluster runs replicas of lists in virtual time.
@@ -89,6 +144,12 @@ type cluster struct {
 	members  map[fabric.MemberID]*member
 	disks    map[fabric.MemberID]*memdisk.Disk
 	want     []string // the commands that put has committed
+
+	// states is nil unless the members' lists are durable. before becomes part of each.
+	states map[fabric.MemberID]*listDisk
+	before func(id fabric.MemberID, method string) error
+
+	releases []func()
 }
 
 type member struct {
@@ -113,10 +174,26 @@ func inCluster(t *testing.T, founders int, test func(c *cluster)) {
 		c.template.Network.Logger = testlog.Slog(t, slog.LevelError)
 		defer c.network.Close()
 		defer func() {
+			for _, release := range c.releases {
+				release()
+			}
 			for _, m := range c.members {
 				m.Close()
 			}
 		}()
+		test(c)
+	})
+}
+
+// withBothMachines calls inCluster with lists in memory, and with durable ones.
+func withBothMachines(t *testing.T, founders int, test func(c *cluster)) {
+	t.Run("memory", func(t *testing.T) { inCluster(t, founders, test) })
+	t.Run("durable", func(t *testing.T) { inDurableCluster(t, founders, test) })
+}
+
+func inDurableCluster(t *testing.T, founders int, test func(c *cluster)) {
+	inCluster(t, founders, func(c *cluster) {
+		c.states = map[fabric.MemberID]*listDisk{}
 		test(c)
 	})
 }
@@ -152,7 +229,7 @@ func (c *cluster) attach(network *mesh.Config, id fabric.MemberID) {
 
 func (c *cluster) open(cfg Config, l *list) error {
 	c.attach(&cfg.Network, cfg.ID)
-	r, err := Open(cfg, l)
+	r, err := Open(cfg, l.machine())
 	if err == nil {
 		c.members[cfg.ID] = &member{Replica: r, list: l}
 	}
@@ -162,8 +239,21 @@ func (c *cluster) open(cfg Config, l *list) error {
 func (c *cluster) start(ids ...fabric.MemberID) {
 	c.Helper()
 	for _, id := range ids {
-		must(c, c.open(c.config(id), new(list)))
+		must(c, c.open(c.config(id), c.newList(id)))
 	}
+}
+
+// newList returns the state machine with which a member starts.
+func (c *cluster) newList(id fabric.MemberID) *list {
+	l := new(list)
+	if before := c.before; before != nil {
+		l.before = func(method string) error { return before(id, method) }
+	}
+	if c.states != nil {
+		c.states[id] = cmp.Or(c.states[id], new(listDisk))
+		l.disk = c.states[id]
+	}
+	return l
 }
 
 // cutPower stops members at the same instant, and loses what they have not synced.
@@ -180,6 +270,7 @@ func (c *cluster) cutPower(ids ...fabric.MemberID) {
 // loseDirectory empties the directory of a member that is not running.
 func (c *cluster) loseDirectory(id fabric.MemberID) {
 	c.disks[id] = memdisk.New(uint64(id))
+	delete(c.states, id)
 	must(c, os.RemoveAll(c.config(id).Dir))
 }
 
@@ -219,8 +310,17 @@ func (c *cluster) check(ids ...fabric.MemberID) {
 // checkMembers checks the voters and the learners, which want has in the form "[1 2] [3]".
 func (c *cluster) checkMembers(at fabric.MemberID, want string) {
 	c.Helper()
-	voters, learners, err := c.members[at].Members(c.Context())
+	members, err := c.members[at].Members(c.Context())
 	must(c, err)
+
+	var voters, learners []fabric.MemberID
+	for _, m := range members {
+		if m.Voter {
+			voters = append(voters, m.ID)
+		} else {
+			learners = append(learners, m.ID)
+		}
+	}
 	if got := fmt.Sprint(voters, learners); got != want {
 		c.Fatalf("member %v has the voters and learners %s, want %s", at, got, want)
 	}
@@ -249,4 +349,50 @@ func (c *cluster) awaitFailure(id fabric.MemberID, want error) {
 	case <-time.After(time.Minute):
 	}
 	wantError(c.T, c.members[id].Err(), want, false)
+}
+
+// term returns a member's term.
+func (c *cluster) term(id fabric.MemberID) uint64 { return c.members[id].leaders.current.Load().term }
+
+// block returns a function that blocks until release is called or the test ends.
+func (c *cluster) block() (wait, release func()) {
+	released := make(chan struct{})
+	release = sync.OnceFunc(func() { close(released) })
+	c.releases = append(c.releases, release)
+	return func() { <-released }, release
+}
+
+// A transcript collects what members log.
+type transcript struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+// record makes the members that start from now on log to the result.
+func (c *cluster) record() *transcript {
+	t := new(transcript)
+	c.template.Network.Logger = slog.New(slog.NewTextHandler(t, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	return t
+}
+
+func (t *transcript) Write(p []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.text.Write(p)
+}
+
+func (t *transcript) count(text string) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return strings.Count(t.text.String(), text)
+}
+
+// in returns a value for cluster.before that calls f in the given method at every member.
+func in(method string, f func()) func(fabric.MemberID, string) error {
+	return func(_ fabric.MemberID, called string) error {
+		if called == method {
+			f()
+		}
+		return nil
+	}
 }

@@ -2,13 +2,16 @@ package replica
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"io"
 
-	"github.com/cockroachdb/pebble/v2/record"
+	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/base/record"
 )
 
 const (
@@ -59,6 +62,7 @@ type log struct {
 type segment struct {
 	first   uint64 // number of its first record
 	highest uint64 // highest index of its entries, or 0
+	size    int64  // of its records
 }
 
 func (s *segment) add(entries []*raftpb.Entry) {
@@ -93,7 +97,8 @@ func (l *log) write(entries []*raftpb.Entry) error {
 	l.written = l.state
 	l.next++
 
-	if l.records.Size() >= l.segmentSize {
+	last.size = l.records.Size()
+	if last.size >= l.segmentSize {
 		l.endSegment()
 	}
 	return nil
@@ -101,6 +106,12 @@ func (l *log) write(entries []*raftpb.Entry) error {
 
 // beginSegment creates a segment, and writes its first record.
 func (l *log) beginSegment(entries []*raftpb.Entry) error {
+	if l.label.Checked == 0 {
+		if err := l.writeLabel(); err != nil {
+			return err
+		}
+	}
+
 	file, err := l.disk.Create(segmentName(l.next))
 	if err != nil {
 		return err
@@ -117,7 +128,22 @@ func (l *log) beginSegment(entries []*raftpb.Entry) error {
 		return err
 	}
 	l.label.Synced = l.next
+	return l.writeLabel()
+}
+
+// writeLabel writes the label. If the log has format 1, it has the current one from the next record on.
+func (l *log) writeLabel() error {
+	l.label.Version = formatVersion
+	l.label.Checked = cmp.Or(l.label.Checked, l.next)
 	return l.label.write(l.dir)
+}
+
+// bytes returns the size of the records that are not obsolete.
+func (l *log) bytes() (n int64) {
+	for _, s := range l.segments {
+		n += s.size
+	}
+	return n
 }
 
 // writeRecord appends a record to the last segment, and syncs it.
@@ -128,19 +154,19 @@ func (l *log) writeRecord(entries []*raftpb.Entry) error {
 	if err != nil {
 		return err
 	}
+	b = binary.LittleEndian.AppendUint64(b, xxhash.Sum64(b))
 	if cap(b) <= maxKeptBuffer {
 		l.buf = b
 	}
 
-	end, err := l.records.WriteRecord(b)
-	if err != nil {
+	if err := l.records.WriteRecord(b); err != nil {
 		return err
 	}
-	if err := l.records.Flush(); err != nil {
+	if err := l.out.Flush(); err != nil {
 		return err
 	}
 
-	if end > l.size && len(b) <= maxPaddedRecord {
+	if end := l.records.Size(); end > l.size && len(b) <= maxPaddedRecord {
 		if err := l.pad(end); err != nil {
 			return err
 		}
@@ -194,5 +220,5 @@ func (l *log) close() error {
 	}
 
 	l.label.Synced = l.next - 1
-	return l.label.write(l.dir)
+	return l.writeLabel()
 }

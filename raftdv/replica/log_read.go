@@ -12,12 +12,13 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2/record"
+	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/record"
 )
 
 // A logRecord is a record that has been read.
@@ -91,6 +92,7 @@ func (l *log) readSegments(firsts []uint64, c *contents) error {
 			s := segment{first: first}
 			for _, r := range records {
 				s.add(r.entries)
+				s.size += int64(len(r.raw))
 			}
 			l.segments = slices.Insert(l.segments, 0, s)
 			c.records = append(records, c.records...)
@@ -121,10 +123,10 @@ func (l *log) readSegment(first, end uint64) (records []logRecord, torn bool, er
 		return nil, false, err
 	}
 
-	reader := record.NewReader(bytes.NewReader(data), 0)
+	reader := record.NewReader(bytes.NewReader(data))
 	for number := first; number < end; number++ {
 		offset := reader.Offset()
-		b, err := readRecord(reader)
+		b, err := reader.ReadRecord()
 		if err != nil {
 			rest := data[offset:]
 			torn = len(bytes.TrimLeft(rest, "\x00")) > 0
@@ -139,6 +141,11 @@ func (l *log) readSegment(first, end uint64) (records []logRecord, torn bool, er
 			}
 		}
 
+		b, intact := l.cutChecksum(b, number)
+		if !intact {
+			return nil, false, damaged(name, "has a record at offset %d that does not match its checksum", offset)
+		}
+
 		r := logRecord{segment: first, offset: offset, raw: data[offset:reader.Offset()]}
 		if !r.decode(b) || r.Stamps[0] != (stamp{Mark: l.label.Mark, Number: number}) {
 			return nil, false, damaged(name, "has a record at offset %d that is not record %d of the log that %s describes",
@@ -149,13 +156,18 @@ func (l *log) readSegment(first, end uint64) (records []logRecord, torn bool, er
 	return records, false, nil
 }
 
-// readRecord returns the next record of r.
-func readRecord(r *record.Reader) ([]byte, error) {
-	next, err := r.Next()
-	if err != nil {
-		return nil, err
+// cutChecksum returns the record with the given number without its XXH64, and whether it matches that. A crash cannot
+// cause a mismatch, because it would also leave a chunk invalid.
+func (l *log) cutChecksum(b []byte, number uint64) (_ []byte, intact bool) {
+	if l.label.Checked == 0 || number < l.label.Checked {
+		return b, true
 	}
-	return io.ReadAll(next)
+
+	end := len(b) - checksumSize
+	if end < 0 {
+		return nil, false
+	}
+	return b[:end], xxhash.Sum64(b[:end]) == binary.LittleEndian.Uint64(b[end:])
 }
 
 func (r *logRecord) decode(b []byte) bool {
@@ -168,8 +180,7 @@ func (r *logRecord) decode(b []byte) bool {
 	return true
 }
 
-// hasLaterStamp reports whether data has the stamp of a record after the given one. The reader of package record
-// makes a similar search, but only from the next block on, which would miss the last hundreds of small records.
+// hasLaterStamp reports whether data has the stamp of a record after the given one.
 func (l *log) hasLaterStamp(data []byte, number uint64) bool {
 	mark := binary.LittleEndian.AppendUint64(nil, l.label.Mark)
 	limit := number + uint64(len(data)) // A torn stamp may have any number.
@@ -251,8 +262,8 @@ func (l *log) create() error {
 		_ = durable.SyncDir(filepath.Dir(dir))
 	}
 
-	l.label = label{Version: formatVersion, Mark: rand.Uint64() | 1}
-	return l.label.write(l.dir)
+	l.label = label{Mark: rand.Uint64() | 1}
+	return l.writeLabel()
 }
 
 // rewrite writes r over itself, and syncs it. Its process may have died before the sync. The sync may also have failed,

@@ -4,44 +4,41 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
 const (
-	// entryOverhead is about what an entry takes in memory besides its data.
-	entryOverhead = 128
-	// maxBacklog limits the growth of the log while a snapshot is written, in multiples of Config.SnapshotAfter.
-	maxBacklog = 16
 	// One in keptShare of the entries that a snapshot replaces stays in memory, for followers that are slightly behind.
 	keptShare = 4
+	// campaignDelay lets raft learn that the changes of members in the log have been replayed.
+	campaignDelay = 10 * time.Millisecond
 )
 
-// run is the loop. It returns when the replica has stopped, or with the error that must stop it.
+// run is the loop, which stores raft's Readys and passes their committed entries to the applier. It never waits for
+// the state machine. It returns when the replica has stopped, or with the error that must stop it.
 func (r *Replica[R]) run() error {
+	var replayed bool
+	var campaign <-chan time.Time
 	for r.ctx.Err() == nil {
-		if r.saving == nil && r.unsaved >= r.cfg.SnapshotAfter {
-			r.beginSave()
+		if !replayed && r.backlog.committed.Load() >= r.storage.log.state.Commit {
+			replayed = true
+			campaign = time.After(campaignDelay)
 		}
-
-		ready := r.node.Ready()
-		var saved <-chan struct{}
-		if r.saving != nil {
-			saved = r.saving.done
-			if r.unsaved/maxBacklog >= r.cfg.SnapshotAfter {
-				ready = nil
-			}
-		}
+		r.metrics.logBytes.Set(float64(r.storage.log.bytes()))
 
 		var err error
 		select {
-		case rd := <-ready:
+		case rd := <-r.node.Ready():
 			err = r.handle(&rd)
-		case <-saved:
-			err = r.finishSave()
+		case a := <-r.adoptions:
+			err = r.adopt(a.snapshot)
+			a.result <- err
+		case <-campaign:
+			r.campaignIfAlone()
 		case <-r.node.Done():
 			r.cancel(withRemedy(r.node.Err())) // The Node has logged it.
 		case <-r.ctx.Done():
@@ -53,37 +50,46 @@ func (r *Replica[R]) run() error {
 	return nil
 }
 
-// handle stores and applies a Ready. It wakes the callers before Advance, so that their next commands can share the
-// next write.
+// campaignIfAlone spares the only voter the election timeout. If raft ignores the call, its timer remains.
+func (r *Replica[R]) campaignIfAlone() {
+	if slices.Equal(r.conf.Load().GetVoters(), []uint64{uint64(r.cfg.ID)}) {
+		_ = r.node.Campaign(r.ctx) // It fails only if the replica stops.
+	}
+}
+
+// handle stores a Ready. The entries that need not wait for that go to the applier first, so that their callers' next
+// commands can share the next write.
 func (r *Replica[R]) handle(rd *raft.Ready) error {
 	if r.votesWithoutLog(rd) {
 		return errNoLog
 	}
-	if rd.SoftState != nil {
-		r.leader.Store(rd.Lead)
-	}
-	r.reads = append(r.reads, rd.ReadStates...)
+	r.leaders.observe(rd)
 
 	early := appliesBeforeWrite(rd)
-	if err := r.apply(rd.CommittedEntries[:early]); err != nil {
-		return err
-	}
+	r.backlog.add(rd.CommittedEntries[:early], r.conf.Load())
 
-	received := !raft.IsEmptySnap(rd.Snapshot)
-	if received {
-		r.cancelSave()
-	}
 	if err := r.storage.save(rd); err != nil {
 		return err
 	}
-	if received {
-		if err := r.restore(); err != nil {
+	last, _ := r.storage.LastIndex() // It never fails.
+	r.admission.stored.Store(last)
+	r.leaders.stored(last)
+
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		if err := r.passSnapshot(); err != nil {
 			return err
 		}
 	}
-
-	if err := r.apply(rd.CommittedEntries[early:]); err != nil {
+	if err := r.pass(rd.CommittedEntries[early:]); err != nil {
 		return err
+	}
+	if len(rd.CommittedEntries) > 0 {
+		r.watchdog.wake()
+	}
+
+	// The Node delivers a ReadState no earlier than the entries up to its index.
+	for _, s := range rd.ReadStates {
+		r.requests.complete(binary.LittleEndian.Uint64(s.RequestCtx), outcome[R]{index: s.Index})
 	}
 	r.node.Advance()
 	return nil
@@ -101,134 +107,92 @@ func (r *Replica[R]) votesWithoutLog(rd *raft.Ready) bool {
 }
 
 // appliesBeforeWrite returns how many of the committed entries of rd need not wait for its write: those that are stored
-// already, up to the first change of members. They leave no trace that would outlast a crash.
+// already, up to the first change of members. If their commit is lost in a crash, a DurableMachine's position shows it.
 func appliesBeforeWrite(rd *raft.Ready) int {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		return 0
 	}
 	for i, e := range rd.CommittedEntries {
 		stored := len(rd.Entries) == 0 || e.GetIndex() < rd.Entries[0].GetIndex()
-		if !stored || e.GetType() != raftpb.EntryNormal {
+		if !stored || isChange(e) {
 			return i
 		}
 	}
 	return len(rd.CommittedEntries)
 }
 
-// apply applies committed entries, and completes the requests that have waited for them.
-func (r *Replica[R]) apply(entries []*raftpb.Entry) error {
-	if len(entries) > 0 {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-	}
+func isChange(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal }
 
-	for _, e := range entries {
-		switch {
-		case hasCommand(e):
-			id, command, err := decodeCommand(e)
-			if err != nil {
-				return err
-			}
-			r.requests.complete(id, outcome[R]{result: r.machine.Apply(command)})
-		case e.GetType() != raftpb.EntryNormal:
-			if err := r.applyChange(e); err != nil {
-				return err
-			}
+// pass applies the changes of members among committed entries, and passes all of them to the applier.
+func (r *Replica[R]) pass(entries []*raftpb.Entry) error {
+	for {
+		i := slices.IndexFunc(entries, isChange)
+		if i < 0 {
+			r.backlog.add(entries, r.conf.Load())
+			return nil
 		}
-		r.applied = e.GetIndex()
-		r.unsaved += int64(len(e.GetData())) + entryOverhead
-	}
 
-	r.reads = slices.DeleteFunc(r.reads, func(s raft.ReadState) bool {
-		if s.Index > r.applied {
-			return false
+		r.backlog.add(entries[:i], r.conf.Load())
+		if err := r.applyChange(entries[i]); err != nil {
+			return err
 		}
-		r.requests.complete(binary.LittleEndian.Uint64(s.RequestCtx), outcome[R]{})
-		return true
-	})
-	return nil
+		r.backlog.add(entries[i:i+1], r.conf.Load())
+		entries = entries[i+1:]
+	}
 }
 
-// restore replaces the state with the current snapshot.
-func (r *Replica[R]) restore() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	if err := r.storage.restore(r.ctx, r.machine.Restore); err != nil {
-		if r.node != nil {
-			r.fail(err) // No read may get the lock first, and see a part of a state.
+// passSnapshot passes the current snapshot, which has just been received, to the applier.
+func (r *Replica[R]) passSnapshot() error {
+	if r.applier.durable != nil {
+		if err := r.storage.bindMachine(true); err != nil {
+			return err
 		}
-		return err
 	}
-	r.conf = r.storage.meta.GetConfState()
-	r.applied = r.storage.meta.GetIndex()
-	r.unsaved = 0
-	return nil
-}
-
-// A saving is a snapshot of this member's state that a goroutine is writing.
-type saving struct {
-	meta   *raftpb.SnapshotMetadata
-	cancel context.CancelFunc
-	done   chan struct{} // closed when id or err is set
-	id     uint64
-	err    error
-}
-
-func (r *Replica[R]) beginSave() {
-	term, _ := r.storage.Term(r.applied) // The entry was applied after the last compaction.
-	ctx, cancel := context.WithCancel(r.ctx)
-	s := &saving{
-		meta:   &raftpb.SnapshotMetadata{Index: new(r.applied), Term: new(term), ConfState: r.conf},
-		cancel: cancel,
-		done:   make(chan struct{}),
-	}
-	r.saving = s
-	r.unsaved = 0
-
-	r.mu.Lock()
-	write := r.machine.Save()
-	r.mu.Unlock()
-
-	go func() {
-		defer close(s.done)
-		defer cancel()
-		s.id, s.err = writeSnapshot(ctx, r.cfg.Disk, s.meta, write)
-	}()
-}
-
-// finishSave makes the snapshot that has been written the current one, and compacts the log.
-func (r *Replica[R]) finishSave() error {
-	s := r.saving
-	r.saving = nil
-	if s.err != nil {
-		return fmt.Errorf("save the state machine: %w", s.err)
-	}
-
-	index := s.meta.GetIndex()
-	kept := (index - r.storage.meta.GetIndex()) / keptShare
-	if err := r.storage.adopt(s.id, s.meta); err != nil {
+	source, err := openRestoration(r.ctx, r.cfg.Disk, r.storage.current.id)
+	if err != nil {
 		return err
 	}
 
-	err := r.storage.Compact(r.node.Compactable(index - kept))
+	r.conf.Store(source.meta.GetConfState())
+	r.backlog.replace(source)
+	r.metrics.received.Inc()
+	r.watchdog.wake()
+	return nil
+}
+
+// An adoption asks the loop to adopt a snapshot of this member's state.
+type adoption struct {
+	snapshot snapshot
+	result   chan error
+}
+
+// passToLoop returns the result of adopt, or removes the snapshot if ctx ends first.
+func (r *Replica[R]) passToLoop(ctx context.Context, s snapshot) error {
+	a := adoption{snapshot: s, result: make(chan error, 1)}
+	select {
+	case r.adoptions <- a:
+		return <-a.result
+	case <-ctx.Done():
+		r.storage.remove(snapshotName(s.id))
+		return ctx.Err()
+	}
+}
+
+// adopt makes s the current snapshot and compacts the log, unless a later one has been received meanwhile.
+func (r *Replica[R]) adopt(s snapshot) error {
+	former := r.storage.current.index()
+	if s.index() < former {
+		r.storage.removeLater(snapshotName(s.id))
+		return nil
+	}
+	if err := r.storage.adopt(s); err != nil {
+		return err
+	}
+
+	kept := (s.index() - former) / keptShare
+	err := r.storage.Compact(r.node.Compactable(s.index() - kept))
 	if errors.Is(err, raft.ErrCompacted) {
 		return nil
 	}
 	return err
-}
-
-// cancelSave discards the snapshot that is being written, if any.
-func (r *Replica[R]) cancelSave() {
-	s := r.saving
-	if s == nil {
-		return
-	}
-	r.saving = nil
-
-	s.cancel()
-	<-s.done
-	if s.err == nil {
-		r.storage.remove(snapshotName(s.id))
-	}
 }

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,21 +15,46 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// Members returns the members of the cluster, in ascending order. It is linearizable, like [Replica.Read].
-func (r *Replica[R]) Members(ctx context.Context) (voters, learners []fabric.MemberID, err error) {
-	err = r.Read(ctx, func() {
-		voters = memberIDs(r.conf.GetVoters())
-		learners = memberIDs(r.conf.GetLearners())
-	})
-	return voters, learners, err
+// A Member is a member of the cluster.
+type Member struct {
+	ID fabric.MemberID
+	// URL is where the member that was asked reaches this one.
+	URL string
+	// Voter is false for a learner.
+	Voter bool
 }
 
-func memberIDs(ids []uint64) (members []fabric.MemberID) {
-	for _, id := range ids {
-		members = append(members, fabric.MemberID(id))
+// Members returns the members of the cluster, in ascending order of their IDs. It is linearizable, like [Replica.Read],
+// but does not wait for the state machine.
+func (r *Replica[R]) Members(ctx context.Context) ([]Member, error) {
+	if _, err := r.readIndex(ctx); err != nil {
+		return nil, err
 	}
-	slices.Sort(members)
-	return members
+	conf := r.conf.Load()
+
+	urls := map[fabric.MemberID]string{r.cfg.ID: r.cfg.Network.Peers[r.cfg.ID]}
+	for _, p := range r.State().Peers {
+		if len(p.URLs) > 0 {
+			urls[p.Member] = p.URLs[0]
+		}
+	}
+
+	var members []Member
+	for _, id := range slices.Sorted(slices.Values(slices.Concat(conf.GetVoters(), conf.GetLearners()))) {
+		members = append(members, Member{
+			ID:    fabric.MemberID(id),
+			URL:   urls[fabric.MemberID(id)],
+			Voter: slices.Contains(conf.GetVoters(), id),
+		})
+	}
+	return members, nil
+}
+
+// SetURL tells this member that the member id has moved to url. Call it at every other member, and also correct their
+// Network.Peers, because a member forgets the URL when it stops. It needs no majority, and returns an error if the URL
+// is malformed, or if id is this member or a removed one.
+func (r *Replica[R]) SetURL(id fabric.MemberID, url string) error {
+	return cmp.Or(r.Err(), r.node.AddPeer(id, url))
 }
 
 // Add adds the member id, which listens at url, as a learner. A learner serves Propose and Read, but does not count for
@@ -48,18 +74,14 @@ func (r *Replica[R]) checkNewMember(ctx context.Context, id fabric.MemberID, url
 	if err := r.cfg.checkMember(id, url); err != nil {
 		return err
 	}
-	voters, learners, err := r.Members(ctx)
+	members, err := r.Members(ctx)
 	if err != nil {
 		return err
 	}
 
-	urls := map[fabric.MemberID][]string{r.cfg.ID: {r.cfg.Network.Peers[r.cfg.ID]}}
-	for _, p := range r.State().Peers {
-		urls[p.Member] = p.URLs
-	}
-	for _, other := range slices.Concat(voters, learners) {
-		if other != id && slices.Contains(urls[other], url) {
-			return fmt.Errorf("member %v has the URL %s: remove that member first", other, url)
+	for _, other := range members {
+		if other.ID != id && other.URL == url {
+			return fmt.Errorf("member %v has the URL %s: remove that member first", other.ID, url)
 		}
 	}
 	return nil
@@ -69,11 +91,10 @@ func (r *Replica[R]) checkNewMember(ctx context.Context, id fabric.MemberID, url
 // majority never depends on a member that does not work. Give ctx a deadline that allows for the transfer of a
 // snapshot. Promote returns the errors of [Replica.Propose].
 func (r *Replica[R]) Promote(ctx context.Context) error {
-	voters, _, err := r.Members(ctx)
-	if err != nil {
+	if err := r.Read(ctx, func() {}); err != nil {
 		return fmt.Errorf("replica: wait for member %v to catch up, which requires that it has been added: %w", r.cfg.ID, err)
 	}
-	if slices.Contains(voters, r.cfg.ID) {
+	if slices.Contains(r.conf.Load().GetVoters(), uint64(r.cfg.ID)) {
 		return nil
 	}
 	return r.change(ctx, raftpb.ConfChangeAddNode, r.cfg.ID, "")
@@ -108,20 +129,20 @@ func (r *Replica[R]) Remove(ctx context.Context, id fabric.MemberID) error {
 
 // change commits a change of members, and waits until this member has applied it.
 func (r *Replica[R]) change(ctx context.Context, typ raftpb.ConfChangeType, member fabric.MemberID, url string) error {
-	return r.request(ctx, func(ctx context.Context, id uint64) error {
+	return r.request(ctx, 0, func(ctx context.Context, id uint64) error {
 		cc := &raftpb.ConfChange{Id: &id, Type: &typ, NodeId: new(uint64(member)), Context: []byte(url)}
 		return r.node.ProposeConfChange(ctx, cc)
 	}).writeError()
 }
 
-// applyChange applies the change of members in e, or rejects it. The caller must hold mu.
+// applyChange applies the change of members in e, or rejects it. It does not wait for earlier commands.
 func (r *Replica[R]) applyChange(e *raftpb.Entry) error {
 	cc := new(raftpb.ConfChange)
 	if e.GetType() != raftpb.EntryConfChange || proto.Unmarshal(e.GetData(), cc) != nil {
 		return unknownEntry(e)
 	}
 
-	rejection := checkChange(cc, r.conf)
+	rejection := checkChange(cc, r.conf.Load())
 	if rejection != nil {
 		cc.NodeId = nil
 	}
@@ -132,7 +153,7 @@ func (r *Replica[R]) applyChange(e *raftpb.Entry) error {
 		return err
 	}
 
-	r.conf = conf
+	r.conf.Store(conf)
 	r.requests.complete(cc.GetId(), outcome[R]{err: rejection})
 	return nil
 }

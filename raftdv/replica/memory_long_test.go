@@ -24,7 +24,7 @@ type bulky struct {
 
 func (b *bulky) stream() io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{}), b.size) }
 
-func (b *bulky) Apply([]byte) int { return 0 }
+func (b *bulky) Apply(uint64, []byte) (int, error) { return 0, nil }
 
 func (b *bulky) Save() func(io.Writer) error {
 	return func(w io.Writer) error {

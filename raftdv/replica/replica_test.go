@@ -14,7 +14,7 @@ import (
 )
 
 func TestEveryMemberReturnsResultsAndKeepsThemThroughPowerCut(t *testing.T) {
-	inCluster(t, 3, func(c *cluster) {
+	withBothMachines(t, 3, func(c *cluster) {
 		c.start(1, 2, 3)
 		c.put(1, 10)
 		c.put(2, 10)
@@ -114,7 +114,7 @@ func TestRefusedRequestsHaveKnownOutcomes(t *testing.T) {
 		}()
 		synctest.Wait()
 		for range maxRequests - 1 {
-			m.requests.add()
+			m.requests.add(0)
 		}
 		_, err = m.Propose(c.Context(), nil)
 		wantError(c.T, err, raftdv.ErrBusy, false)

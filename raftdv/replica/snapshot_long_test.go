@@ -18,7 +18,10 @@ func TestReceivedSnapshotReplacesOneThatIsBeingWritten(t *testing.T) {
 		c.cutPower(follower)
 
 		slow := &list{}
-		slow.beforeSave = func() error {
+		slow.before = func(method string) error {
+			if method != "write" {
+				return nil
+			}
 			before := slow.restores
 			time.Sleep(4 * time.Second)
 			if slow.restores != before {
@@ -81,25 +84,5 @@ func TestFollowerWithoutRoomForSnapshotStops(t *testing.T) {
 		cfg.Disk = fullDisk{cfg.Disk}
 		must(c, c.open(cfg, new(list)))
 		c.awaitFailure(follower, syscall.ENOSPC)
-	})
-}
-
-func TestLeaderWithDamagedSnapshotStopsInsteadOfSendingIt(t *testing.T) {
-	inCluster(t, 3, func(c *cluster) {
-		leader, follower := c.leaveBehind()
-
-		// The damage is in the second block, which is read only during the transfer.
-		long := string(make([]byte, 8<<10))
-		_, err := c.members[leader].Propose(c.Context(), []byte(long))
-		must(c, err)
-		c.want = append(c.want, long)
-		f, err := c.disks[leader].Open(c.files(leader, snapshotPrefix)[0])
-		must(c, err)
-		f.WriteAt([]byte("damage"), 33<<10)
-
-		c.start(follower)
-		c.awaitFailure(leader, ErrDamaged)
-		c.check(follower)
-		wantError(c.T, c.open(c.config(leader), new(list)), ErrDamaged, false)
 	})
 }

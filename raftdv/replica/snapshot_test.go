@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
@@ -64,12 +63,12 @@ func TestLeaderKeepsEntriesForFollowerThatIsBehind(t *testing.T) {
 	})
 }
 
-func TestSlowSaveDelaysCommandsOnlyBeyondBacklog(t *testing.T) {
+func TestSlowSaveDelaysCommandsOnlyAtLimitOfLog(t *testing.T) {
 	inCluster(t, 1, func(c *cluster) {
-		release := make(chan struct{})
-		stop := context.AfterFunc(c.within(time.Minute), func() { close(release) })
-		must(c, c.open(c.config(1), &list{beforeSave: func() error { <-release; return nil }}))
-		c.put(1, 8*maxBacklog)
+		wait, release := c.block()
+		c.before = in("write", wait)
+		c.start(1)
+		c.put(1, 8*maxUnsaved-2)
 
 		var err error
 		for i := 0; err == nil && i < 16; i++ {
@@ -78,23 +77,7 @@ func TestSlowSaveDelaysCommandsOnlyBeyondBacklog(t *testing.T) {
 		}
 		wantError(c.T, err, context.DeadlineExceeded, true)
 
-		stop()
-		close(release)
-		c.check(1)
-	})
-}
-
-func TestFailureOfSaveStopsReplicaAndLeavesNoFile(t *testing.T) {
-	inCluster(t, 1, func(c *cluster) {
-		errSave := errors.New("cannot save")
-		must(c, c.open(c.config(1), &list{beforeSave: func() error { time.Sleep(time.Second); return errSave }}))
-		c.put(1, 10)
-		c.awaitFailure(1, errSave)
-		if names := c.files(1, snapshotPrefix); len(names) > 0 {
-			c.Errorf("the disk has %q", names)
-		}
-
-		c.start(1)
+		release()
 		c.check(1)
 	})
 }

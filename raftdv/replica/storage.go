@@ -16,7 +16,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/transport/datadir"
-	"github.com/raftdv/dv/raftdv"
 )
 
 // segmentsPerSnapshot is the number of segments that Config.SnapshotAfter fills.
@@ -27,23 +26,18 @@ const segmentsPerSnapshot = 4
 // The last record of the log describes the whole directory, so each change is atomic. A snapshot is durable before a
 // record names it, and a file is removed only when the last durable record no longer does.
 //
-// Any goroutine may call the methods of raft.Storage and raftdv.SnapshotStreamer. The replica's loop calls the others.
+// Any goroutine may call the methods of raft.Storage, and use copies. The replica's loop calls the other methods.
 type storage struct {
 	*raft.MemoryStorage
 	disk     Disk
 	lock     io.Closer
 	log      *log
-	contents *contents                // until repair
-	meta     *raftpb.SnapshotMetadata // of the current snapshot, or nil
+	contents *contents // until repair
+	current  snapshot  // the one that the log continues, or zero
+	copies   copies
 	logger   *slog.Logger
-	fail     func(error) // stops the replica
 	removals sync.WaitGroup
-
-	mu       sync.Mutex // held to change snapshot, and to open its file
-	snapshot uint64     // ID of the current snapshot, or 0
 }
-
-var _ raftdv.SnapshotStreamer = (*storage)(nil)
 
 // openStorage locks and reads cfg.Dir. The caller must call repair before anything is written.
 func openStorage(cfg *Config) (*storage, error) {
@@ -56,6 +50,7 @@ func openStorage(cfg *Config) (*storage, error) {
 	}
 
 	s := &storage{MemoryStorage: raft.NewMemoryStorage(), disk: cfg.Disk, lock: lock, logger: cfg.logger()}
+	s.copies.init(cfg, s.removeLater)
 	if err := s.load(cfg); err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("open %s: %w", cfg.Dir, err)
@@ -81,14 +76,22 @@ func (s *storage) load(cfg *Config) (err error) {
 
 	rd := &raft.Ready{HardState: &raftpb.HardState{Term: new(stored.Term), Vote: new(stored.Vote), Commit: new(stored.Commit)}}
 	if stored.Snapshot != 0 {
-		snapshot, err := openSnapshot(context.Background(), s.disk, stored.Snapshot)
+		file, err := openSnapshot(context.Background(), s.disk, stored.Snapshot)
 		if err != nil {
 			return err
 		}
-		snapshot.Close()
-		s.snapshot = stored.Snapshot
-		s.meta = snapshot.meta
-		rd.Snapshot = &raftpb.Snapshot{Metadata: s.meta}
+		defer file.Close()
+
+		// A state is verified before it is used, but a checkpoint is not read again.
+		if !file.hasState {
+			if err := file.verify(); err != nil {
+				return err
+			}
+		}
+
+		s.current = file.snapshot
+		s.copies.setCurrent(s.current)
+		rd.Snapshot = &raftpb.Snapshot{Metadata: s.current.meta}
 	}
 
 	rd.Entries, err = s.contents.entries()
@@ -145,16 +148,14 @@ func (s *storage) save(rd *raft.Ready) error {
 	// A commit index can wait for the next record, because the leader repeats it. After a change of members, there may
 	// be no leader that could.
 	isNewChange := func(e *raftpb.Entry) bool {
-		return e.GetType() != raftpb.EntryNormal && e.GetIndex() > s.log.written.Commit
+		return isChange(e) && e.GetIndex() > s.log.written.Commit
 	}
 
 	var err error
 	switch {
 	case !raft.IsEmptySnap(rd.Snapshot):
-		// The snapshot replaces all entries, including those after its index.
-		s.log.endSegment()
 		id := binary.LittleEndian.Uint64(rd.Snapshot.GetData())
-		err = s.switchSnapshot(id, rd.Snapshot.GetMetadata(), s.log.drop(math.MaxUint64), rd.Entries)
+		err = s.replaceLog(snapshot{id: id, meta: rd.Snapshot.GetMetadata(), hasState: true}, rd.Entries)
 	case rd.MustSync || slices.ContainsFunc(rd.CommittedEntries, isNewChange):
 		err = s.log.write(rd.Entries)
 	}
@@ -177,30 +178,35 @@ func (s *storage) remember(rd *raft.Ready) error {
 	return s.Append(rd.Entries)
 }
 
-// adopt makes a snapshot of this member's own state the current one. The same record syncs the commit index.
-func (s *storage) adopt(id uint64, meta *raftpb.SnapshotMetadata) error {
-	return s.switchSnapshot(id, meta, s.log.drop(meta.GetIndex()), nil)
+// replaceLog makes next the current snapshot, in place of all entries, including those after its index.
+func (s *storage) replaceLog(next snapshot, entries []*raftpb.Entry) error {
+	s.log.endSegment()
+	return s.switchSnapshot(next, s.log.drop(math.MaxUint64), entries)
 }
 
-// switchSnapshot writes a record that names the snapshot id, and then removes the former one and the dropped segments.
-func (s *storage) switchSnapshot(id uint64, meta *raftpb.SnapshotMetadata, dropped []string, entries []*raftpb.Entry) error {
-	s.log.state.Snapshot = id
+// adopt makes a snapshot of this member's own state the current one. The same record syncs the commit index.
+func (s *storage) adopt(own snapshot) error {
+	return s.switchSnapshot(own, s.log.drop(own.index()), nil)
+}
+
+// switchSnapshot writes a record that names next, and then removes the former snapshot and the dropped segments.
+func (s *storage) switchSnapshot(next snapshot, dropped []string, entries []*raftpb.Entry) error {
+	s.log.state.Snapshot = next.id
 	if err := s.log.write(entries); err != nil {
 		return err
 	}
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.snapshot != 0 {
-		dropped = append(dropped, snapshotName(s.snapshot))
+	if s.current.id != 0 {
+		dropped = append(dropped, snapshotName(s.current.id))
 	}
-	s.snapshot = id
-	s.meta = meta
-
-	// Removing a large file takes long.
-	s.removals.Go(func() { s.remove(dropped...) })
+	s.current = next
+	s.copies.setCurrent(next)
+	s.removeLater(dropped...)
 	return nil
 }
+
+// removeLater calls remove in the background, because removing a large file takes long.
+func (s *storage) removeLater(names ...string) { s.removals.Go(func() { s.remove(names...) }) }
 
 // remove removes files that no record names. The next start removes those that remain.
 func (s *storage) remove(names ...string) {
@@ -211,29 +217,8 @@ func (s *storage) remove(names ...string) {
 	}
 }
 
-// restore passes the current snapshot, if there is one, to the function of a state machine.
-func (s *storage) restore(ctx context.Context, restore func(io.Reader) error) error {
-	if s.snapshot == 0 {
-		return nil
-	}
-	snapshot, err := openSnapshot(ctx, s.disk, s.snapshot)
-	if err != nil {
-		return err
-	}
-	defer snapshot.Close()
-
-	// The state machine may stop before the end, or mistake an error for the end.
-	err = restore(snapshot)
-	if _, readErr := io.Copy(io.Discard, snapshot); readErr != nil {
-		return readErr
-	}
-	if err != nil {
-		return fmt.Errorf("restore the state machine from %s: %w", snapshot.name, err)
-	}
-	return nil
-}
-
 func (s *storage) close() error {
+	s.copies.close()
 	s.removals.Wait()
 	return errors.Join(s.log.close(), s.lock.Close())
 }

@@ -52,7 +52,7 @@ func readImage(t *testing.T, cfg *Config) (*storage, image, error) {
 	}
 
 	hard, _, _ := s.InitialState()
-	m := image{Term: hard.GetTerm(), Commit: hard.GetCommit(), Snapshot: s.meta.GetIndex()}
+	m := image{Term: hard.GetTerm(), Commit: hard.GetCommit(), Snapshot: s.current.index()}
 	if last, _ := s.LastIndex(); last > m.Snapshot {
 		entries, err := s.Entries(m.Snapshot+1, last+1, math.MaxUint64)
 		must(t, err)
@@ -61,16 +61,29 @@ func readImage(t *testing.T, cfg *Config) (*storage, image, error) {
 		}
 	}
 
-	err = s.restore(t.Context(), func(r io.Reader) error {
-		b, _ := io.ReadAll(r) // The storage must notice an error by itself.
-		m.State = string(b)
-		return nil
-	})
-	if err != nil {
+	if m.State, err = readState(t, s); err != nil {
 		s.close()
 		return nil, image{}, err
 	}
 	return s, m, nil
+}
+
+func readState(t *testing.T, s *storage) (state string, err error) {
+	if s.current.id == 0 {
+		return "", nil
+	}
+	source, err := openRestoration(t.Context(), s.disk, s.current.id)
+	if err != nil {
+		return "", err
+	}
+	defer source.close()
+
+	err = source.restore(func(r io.Reader) error {
+		b, _ := io.ReadAll(r) // The storage must notice an error by itself.
+		state = string(b)
+		return nil
+	})
+	return state, err
 }
 
 // A script changes a storage as a replica would, and knows what it must hold afterwards.
@@ -114,23 +127,22 @@ func (s *script) takeSnapshot(index uint64, state string) error {
 
 	term, _ := s.Term(index)
 	meta := &raftpb.SnapshotMetadata{Index: &index, Term: &term}
-	id, err := writeSnapshot(s.Context(), s.disk, meta, func(w io.Writer) error {
+	own, err := writeSnapshot(s.Context(), s.disk, meta, func(w io.Writer) error {
 		io.WriteString(w, state) // The storage must notice an error by itself.
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	return s.adopt(id, meta)
+	return s.adopt(own)
 }
 
 // receiveSnapshot replaces the whole log with a snapshot from the leader.
 func (s *script) receiveSnapshot(index uint64, state string) error {
 	s.want = image{Term: s.want.Term + 1, Commit: index, Snapshot: index, State: state}
-	s.fail = func(error) {}
 
 	meta := &raftpb.SnapshotMetadata{Index: &index, Term: new(s.want.Term)}
-	name, err := s.SaveSnapshot(s.Context(), meta, strings.NewReader(state))
+	name, err := nodeStorage{storage: s.storage, fail: func(error) {}}.SaveSnapshot(s.Context(), meta, strings.NewReader(state))
 	if err != nil {
 		return err
 	}
@@ -142,8 +154,8 @@ func (s *script) step(r *rand.Rand) error {
 	between := func(low, high uint64) uint64 { return low + r.Uint64N(high-low+1) }
 	text := func() string {
 		repeats := []int{1, 10, 40}[r.IntN(3)]
-		if r.IntN(200) == 0 {
-			repeats = 2500 // It spans blocks. That is rare, because package record takes long to diagnose a torn block.
+		if r.IntN(20) == 0 {
+			repeats = 2500 // It spans blocks.
 		}
 		return strings.Repeat(fmt.Sprintf("%016x", r.Uint64()), repeats)
 	}

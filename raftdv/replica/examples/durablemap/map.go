@@ -1,6 +1,7 @@
 package durablemap
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -16,7 +17,7 @@ import (
 
 // A Map is one member's copy of the map. The replica's methods Add, Promote and Remove change the members.
 type Map struct {
-	*replica.Replica[string]
+	*replica.Replica[result]
 	state state
 }
 
@@ -51,7 +52,8 @@ func Open(cfg replica.Config, certFile, keyFile, authorityFile string) (*Map, er
 
 // Put sets the value of key, and returns the previous one.
 func (m *Map) Put(ctx context.Context, key, value string) (previous string, err error) {
-	return m.Propose(ctx, []byte(strconv.Quote(key)+value))
+	r, err := m.Propose(ctx, []byte(strconv.Quote(key)+value))
+	return r.previous, cmp.Or(err, r.rejection)
 }
 
 // Get returns the latest value of key.
@@ -63,12 +65,22 @@ func (m *Map) Get(ctx context.Context, key string) (value string, err error) {
 // state is the state machine. A command is a quoted key, followed by its value.
 type state map[string]string
 
-func (s state) Apply(command []byte) (previous string) {
-	quoted, _ := strconv.QuotedPrefix(string(command))
+// A result also reports an invalid command, because an error of Apply would stop every member.
+type result struct {
+	previous  string
+	rejection error
+}
+
+func (s state) Apply(_ uint64, command []byte) (result, error) {
+	quoted, err := strconv.QuotedPrefix(string(command))
+	if err != nil {
+		return result{rejection: fmt.Errorf("the command has no quoted key: %w", err)}, nil
+	}
+
 	key, _ := strconv.Unquote(quoted)
-	previous = s[key]
+	previous := s[key]
 	s[key] = string(command[len(quoted):])
-	return previous
+	return result{previous: previous}, nil
 }
 
 func (s state) Save() func(io.Writer) error {

@@ -1,12 +1,12 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"sync"
+	"time"
 
 	"go.etcd.io/raft/v3"
 
@@ -16,26 +16,60 @@ import (
 // MaxCommand is the size of the largest command, in bytes. It is just under 16 MiB.
 const MaxCommand = raftdv.MaxProposal - commandHeaderSize
 
-// maxRequests limits the calls that wait at one member.
-const maxRequests = 1 << 16
+// errSkipped is the reason why the outcome of a confined command is unknown after a snapshot.
+var errSkipped = errors.New("this member has received a snapshot, which may contain the command")
 
 // Propose commits a command, waits until this member has applied it, and returns the result of the state machine's
 // Apply. It does not keep command.
 //
 // If ctx ends or the replica stops while Propose waits, the error wraps [ErrUnknownOutcome]. After any other error the
 // command is never applied. Propose returns [raftdv.ErrTooLarge] for a command longer than [MaxCommand], and
-// [raftdv.ErrBusy] if 65,536 calls are waiting at this member. The leader returns raft.ErrProposalDropped while 256 MiB
-// of commands wait for their commit.
+// [raftdv.ErrBusy] if the cluster is overloaded; see the package comment.
 func (r *Replica[R]) Propose(ctx context.Context, command []byte) (R, error) {
+	return r.propose(ctx, 0, command)
+}
+
+// ProposeInTerm is like [Replica.Propose] for a command that is valid only while this member leads in the given term,
+// which [Replica.Lead] has returned. The command is committed in that term or never. In the second case the error wraps
+// [raftdv.ErrNotLeader], unless the call has ended with [ErrUnknownOutcome] before this member could know.
+func (r *Replica[R]) ProposeInTerm(ctx context.Context, term uint64, command []byte) (none R, _ error) {
+	if term == 0 {
+		return none, fmt.Errorf("replica: %w", raftdv.ErrNotLeader)
+	}
+	return r.propose(ctx, term, command)
+}
+
+// propose confines the command to term, unless that is 0.
+func (r *Replica[R]) propose(ctx context.Context, term uint64, command []byte) (none R, _ error) {
 	if len(command) > MaxCommand {
-		var none R
 		return none, fmt.Errorf("replica: a command of %d bytes exceeds the limit of %d: %w",
 			len(command), MaxCommand, raftdv.ErrTooLarge)
 	}
+	if err := cmp.Or(ctx.Err(), r.Err()); err != nil {
+		return none, err
+	}
 
-	o := r.request(ctx, func(ctx context.Context, id uint64) error {
+	began := time.Now()
+	ctx, cancel := r.withDeadline(ctx)
+	defer cancel()
+	r.admission.proposing.Add(1)
+	defer r.admission.proposing.Add(-1)
+	if err := r.admit(ctx); err != nil {
+		return none, err
+	}
+
+	o := r.request(ctx, term, func(ctx context.Context, id uint64) error {
+		if term != 0 {
+			return r.node.ProposeInTerm(ctx, term, encodeCommand(id, command))
+		}
 		return r.node.Propose(ctx, encodeCommand(id, command))
 	})
+	switch {
+	case o.err == nil:
+		r.metrics.proposals.Observe(time.Since(began).Seconds())
+	case errors.Is(o.err, raft.ErrProposalDropped) && !o.unknown:
+		return none, fmt.Errorf("%w (%w)", r.refuse("the leader is handing over, or has too many uncommitted ones"), o.err)
+	}
 	return o.result, o.writeError()
 }
 
@@ -45,15 +79,31 @@ func (r *Replica[R]) Propose(ctx context.Context, command []byte) (R, error) {
 // The state does not change while read runs, so read should be quick, and must not call the replica. It may run
 // concurrently with other reads.
 func (r *Replica[R]) Read(ctx context.Context, read func()) error {
-	o := r.request(ctx, func(ctx context.Context, id uint64) error {
-		return r.node.ReadIndex(ctx, binary.LittleEndian.AppendUint64(nil, id))
-	})
-	if o.err != nil {
-		return o.err
-	}
+	ctx, cancel := r.withDeadline(ctx)
+	defer cancel()
 
-	r.mu.RLock()
-	defer r.mu.RUnlock()
+	index, err := r.readIndex(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.awaitApplied(ctx, index); err != nil {
+		return err
+	}
+	return r.ReadLocal(ctx, read)
+}
+
+// ReadLocal is like [Replica.Read], but needs no other member. The state reflects every command whose Propose has
+// returned at this replica, and may lack any others. After a restart, it can be older than one that was read before.
+func (r *Replica[R]) ReadLocal(ctx context.Context, read func()) error {
+	if !r.access.TryAcquire(1) {
+		ctx, cancel := r.withDeadline(ctx)
+		defer cancel()
+		if err := r.access.Acquire(ctx, 1); err != nil {
+			return fmt.Errorf("replica: wait for the state machine, which is %s: %w", r.applier.describe(), err)
+		}
+	}
+	defer r.access.Release(1)
+
 	if err := r.Err(); err != nil {
 		return err
 	}
@@ -61,9 +111,18 @@ func (r *Replica[R]) Read(ctx context.Context, read func()) error {
 	return nil
 }
 
+// readIndex returns an index that covers all that was committed before the call, once the loop has reached it.
+func (r *Replica[R]) readIndex(ctx context.Context) (uint64, error) {
+	o := r.request(ctx, 0, func(ctx context.Context, id uint64) error {
+		return r.node.ReadIndex(ctx, binary.LittleEndian.AppendUint64(nil, id))
+	})
+	return o.index, o.err
+}
+
 // An outcome is the end of a request.
 type outcome[R any] struct {
-	result  R
+	result  R      // of a command
+	index   uint64 // of a read
 	err     error
 	unknown bool // the request may take effect despite err
 }
@@ -76,15 +135,15 @@ func (o outcome[R]) writeError() error {
 	return o.err
 }
 
-// request calls submit with a new ID, and waits until the loop completes that ID.
-func (r *Replica[R]) request(ctx context.Context, submit func(ctx context.Context, id uint64) error) outcome[R] {
+// request calls submit with a new ID, and waits until that ID is completed. term is that of a confined command, or 0.
+func (r *Replica[R]) request(ctx context.Context, term uint64, submit func(ctx context.Context, id uint64) error) outcome[R] {
 	if err := ctx.Err(); err != nil {
 		return outcome[R]{err: err}
 	}
 	ctx, cancel := r.withDeadline(ctx)
 	defer cancel()
 
-	id, completed, err := r.requests.add()
+	id, completed, err := r.requests.add(term)
 	if err != nil {
 		return outcome[R]{err: err}
 	}
@@ -128,62 +187,4 @@ func (r *Replica[R]) wasInterrupted(ctx context.Context, err error) bool {
 		return true
 	}
 	return ctx.Err() != nil || r.node.Err() != nil
-}
-
-// requests holds the calls that wait at this member, by their IDs.
-//
-// An entry carries the ID of its request. Each process counts from a random number, so that it does not take an entry of
-// another member, or one from before a restart, for its own. The IDs also make equal commands differ, without which the
-// Node could not retry them.
-type requests[R any] struct {
-	mu      sync.Mutex
-	lastID  uint64
-	waiting map[uint64]chan outcome[R]
-	err     error // why the replica has stopped
-}
-
-func (q *requests[R]) init() {
-	q.lastID = rand.Uint64() >> 1 // No ID wraps around to 0.
-	q.waiting = map[uint64]chan outcome[R]{}
-}
-
-// add returns the ID of a new request, and the channel that receives its first outcome.
-func (q *requests[R]) add() (uint64, <-chan outcome[R], error) {
-	completed := make(chan outcome[R], 1)
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	if q.err != nil {
-		return 0, nil, q.err
-	}
-	if len(q.waiting) == maxRequests {
-		return 0, nil, fmt.Errorf("replica: %d calls are waiting, so try again later: %w", maxRequests, raftdv.ErrBusy)
-	}
-	q.lastID++
-	q.waiting[q.lastID] = completed
-	return q.lastID, completed, nil
-}
-
-// complete ends the request id, if it is waiting.
-func (q *requests[R]) complete(id uint64, o outcome[R]) {
-	q.mu.Lock()
-	completed := q.waiting[id]
-	delete(q.waiting, id)
-	q.mu.Unlock()
-
-	if completed != nil {
-		completed <- o
-	}
-}
-
-// stop ends all requests with err, and refuses new ones.
-func (q *requests[R]) stop(err error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-
-	q.err = err
-	for _, completed := range q.waiting {
-		completed <- outcome[R]{err: err, unknown: true}
-	}
-	clear(q.waiting)
 }
