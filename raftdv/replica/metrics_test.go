@@ -9,9 +9,11 @@ import (
 )
 
 func TestMetricsReferenceIsUpToDate(t *testing.T) {
+	m := newMetrics(&Config{ID: 1}, new(backlog), new(saver))
 	metricdoc.Compare(t, "../../docs/operators/metrics.md", metricdoc.Section{
-		Title:     "Package replica",
-		Collector: newMetrics(&Config{ID: 1}, new(backlog), new(saver)),
+		Title:      "Package replica",
+		Collector:  m,
+		Histograms: []prometheus.Collector{m.proposals, m.saves},
 	})
 }
 
