@@ -13,8 +13,9 @@ type ApplyReporter interface {
 	//
 	// full means that the program has no room for more entries until it has applied some. Meanwhile a follower takes
 	// none, but answers heartbeats, and a leader takes no proposals from its followers other than configuration
-	// changes. Raft and the followers send both again. The program must limit its own proposals, and must count only
-	// committed entries, because the others may need a further entry in order to be committed.
+	// changes. Raft sends the entries again, but a proposal is retried only as [Node.Propose] says of dropped ones. The
+	// program must limit its own proposals, and must count only committed entries, because the others may need a
+	// further entry in order to be committed.
 	//
 	// ApplyProgress is called for each message, from any goroutine, and must neither block nor call the Node.
 	ApplyProgress() (applied uint64, full bool)

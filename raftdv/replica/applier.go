@@ -80,9 +80,10 @@ func newApplier[R any](r *Replica[R], machine StateMachine[R], loaded uint64) *a
 // serve runs the applier until the replica has stopped, and the machine is no longer in use.
 func (a *applier[R]) serve() {
 	defer a.activity.Store(nil)
-	defer a.cancelSave()
+	defer a.cancelSaves()
 
 	var tasks []task
+	forLog, forReaders := &a.saver.forLog, &a.saver.forReaders
 	for a.ctx.Err() == nil {
 		a.saveIfDue()
 		a.activity.Store(nil)
@@ -95,10 +96,12 @@ func (a *applier[R]) serve() {
 			a.applyAll(tasks)
 			clear(tasks)
 		case <-a.storage.copies.asked:
-		case <-a.saver.done():
-			a.finishSave()
-		case <-a.saver.retry:
-			a.saver.retry = nil
+		case <-forLog.done:
+		case <-forReaders.done:
+		case <-forLog.retry:
+			forLog.retry = nil
+		case <-forReaders.retry:
+			forReaders.retry = nil
 		case <-a.ctx.Done():
 		}
 	}
@@ -143,7 +146,7 @@ func (a *applier[R]) restore(source *restoration) {
 	}
 	defer source.close()
 
-	a.cancelSave()
+	a.cancelSaves()
 	a.activity.Store(&inRestore)
 	if err := source.verify(); err != nil {
 		a.fail(err)

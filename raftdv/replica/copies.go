@@ -28,6 +28,7 @@ type copies struct {
 
 	mu      sync.Mutex // guards the fields below, and is held to open a file
 	current snapshot
+	damaged bool // current has turned out to be unreadable
 	spool   snapshot
 	expiry  *time.Timer // of the spool
 	next    *pendingCopy
@@ -108,7 +109,7 @@ func (c *copies) distrust(id uint64, err error) {
 	case c.current.id:
 		// The next start would need this one, so it is replaced even if no reader returns.
 		c.current = snapshot{}
-		c.next.readers++
+		c.damaged = true
 		chans.Signal(c.asked)
 	default:
 		return
@@ -116,11 +117,11 @@ func (c *copies) distrust(id uint64, err error) {
 	c.logger.Error("a snapshot is unreadable, and is replaced with a new one; check the disk", slog.Any("error", err))
 }
 
-// isAwaited reports whether the applier should save the state for a reader.
-func (c *copies) isAwaited() bool {
+// demand reports whether a reader waits for a Save, and whether the current snapshot must be replaced.
+func (c *copies) demand() (awaited, damaged bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.next.readers > 0
+	return c.next.readers > 0, c.damaged
 }
 
 // saved wakes the readers after a Save, whose snapshot has been set unless err is the reason why there is none.
@@ -138,6 +139,7 @@ func (c *copies) setCurrent(s snapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.current = s
+	c.damaged = false
 }
 
 // setSpool takes over the file of s.

@@ -5,7 +5,9 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -105,4 +107,23 @@ func TestLeaderReplacesDamagedSnapshotInsteadOfSendingIt(t *testing.T) {
 			c.check(leader)
 		})
 	}
+}
+
+func TestDamagedSnapshotIsReplacedAlthoughSaveFailsOnce(t *testing.T) {
+	inCluster(t, 1, func(c *cluster) {
+		c.record()
+		var armed atomic.Bool
+		c.before = failOnce(&armed, 1, "write", func() error { return errBroken })
+		c.start(1)
+		c.putLong(1)
+		name := c.files(1, snapshotPrefix)[0]
+		c.replaceFile(1, name, misplacedBlocks(c.readFile(1, name))["swapped"])
+
+		armed.Store(true)
+		wantError(c.T, c.members[1].Backup(c.Context(), io.Discard), ErrDamaged, false)
+		time.Sleep(2 * minSaveDelay)
+		must(c, c.members[1].Close())
+		c.start(1)
+		c.check(1)
+	})
 }

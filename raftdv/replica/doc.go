@@ -84,12 +84,13 @@
 // A command is on the disks of a majority before it is applied. Open discards a write that a crash has interrupted,
 // and refuses any other damage to the log or a snapshot with [ErrDamaged]. Only after a crash, damage that reaches the
 // end of the log cannot be told from an interruption, and can cost this member all writes that it covers. Open logs a
-// warning when it discards a write, unless only zeros remain of it. A running member replaces a damaged snapshot, and
-// sends it to nobody.
+// warning when it discards a write, unless only zeros remain of it. A member that finds its snapshot damaged while
+// it sends that saves another, and no receiver uses the damaged one.
 //
 // If the log cannot be written, the replica stops, and [Replica.Err] wraps the system's error. Nothing is lost: make
 // room, and open the replica again. A snapshot of its own that fails is logged, and tried again after a delay that
-// doubles from 1s to a minute. The directory needs room for the log and three snapshots, or two for a DurableMachine.
+// doubles from 1s to a minute. The directory needs room for the log and three snapshots, and for any older ones that
+// a slow Backup still reads. A DurableMachine has them only while its state is copied.
 //
 // A directory switches to a DurableMachine when it is opened with an empty one, and cannot switch back. The two then
 // belong together, so copy or delete both at once.

@@ -151,7 +151,6 @@ func TestDirectoriesSwitchToDurableMachinesOneAtATime(t *testing.T) {
 	}
 }
 
-// The first Commit after the restore is interrupted, and then the checkpoint after it.
 func TestInterruptedRestoreIsRepeatedWhateverThePosition(t *testing.T) {
 	inDurableCluster(t, 3, func(c *cluster) {
 		c.record()
@@ -269,6 +268,33 @@ func TestRecoveryOfDurableMachineCanBeInterruptedAnywhere(t *testing.T) {
 			if l := c.members[leader].list; l.restores > 0 {
 				c.Error("the recovered machine was restored")
 			}
+		})
+	}
+}
+
+func TestSaveThatIsSlowOrFailsHoldsUpNoCheckpoint(t *testing.T) {
+	for _, fails := range []bool{false, true} {
+		inDurableCluster(t, 1, func(c *cluster) {
+			c.record()
+			wait, release := c.block()
+			c.before = func(_ fabric.MemberID, method string) error {
+				if method == "write" && fails {
+					return errBroken
+				}
+				return in("write", wait)(1, method)
+			}
+			c.start(1)
+			c.put(1, 1)
+
+			var backup sync.WaitGroup
+			backup.Go(func() { c.members[1].Backup(c.Context(), io.Discard) })
+			time.Sleep(time.Millisecond)
+			c.put(1, 10*maxUnsaved)
+			if segments := c.files(1, segmentPrefix); len(segments) > 2*segmentsPerSnapshot {
+				c.Errorf("the log has not been compacted: %q", segments)
+			}
+			release()
+			backup.Wait()
 		})
 	}
 }

@@ -67,9 +67,6 @@ type label struct {
 
 	// Machine is a random number in the positions of the directory's DurableMachine, or 0 if it has had none.
 	Machine uint64 `json:"machine,omitempty"`
-	// Restoring is the ID of the last snapshot that this machine has begun to restore. While that is the current
-	// snapshot, the machine's position says nothing about its state.
-	Restoring uint64 `json:"restoring,omitempty"`
 }
 
 func readLabel(dir string) (label, error) {

@@ -143,11 +143,6 @@ func (r *Replica[R]) pass(entries []*raftpb.Entry) error {
 
 // passSnapshot passes the current snapshot, which has just been received, to the applier.
 func (r *Replica[R]) passSnapshot() error {
-	if r.applier.durable != nil {
-		if err := r.storage.bindMachine(true); err != nil {
-			return err
-		}
-	}
 	source, err := openRestoration(r.ctx, r.cfg.Disk, r.storage.current.id)
 	if err != nil {
 		return err

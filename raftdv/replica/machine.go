@@ -73,6 +73,14 @@ func applyCommand[R any](machine StateMachine[R], e *raftpb.Entry) (id uint64, r
 	return id, result, err
 }
 
+// capture calls the machine's Save.
+func capture[R any](machine StateMachine[R]) (write func(io.Writer) error, err error) {
+	if write = machine.Save(); write == nil {
+		return nil, errors.New("the state machine's Save has returned nil: return a function, even for an empty state")
+	}
+	return write, nil
+}
+
 // errAborted is wrapped by the errors for code of the program that has not returned.
 var errAborted = errors.New("has not returned")
 

@@ -267,3 +267,20 @@ func ignore(err, expected error) error {
 	}
 	return err
 }
+
+type savingNothing struct{ *list }
+
+func (savingNothing) Save() func(io.Writer) error { return nil }
+
+func TestSaveThatReturnsNoFunctionReplacesNothing(t *testing.T) {
+	inCluster(t, 1, func(c *cluster) {
+		c.start(1)
+		c.put(1, 20)
+		must(c, c.members[1].Close())
+
+		_, err := Recover(c.config(1), savingNothing{new(list)})
+		wantRefusal(c.T, err, "has returned nil")
+		c.start(1)
+		c.check(1)
+	})
+}

@@ -329,3 +329,19 @@ func TestHangAtAllMembersOrAtFollowerCausesNoElection(t *testing.T) {
 		})
 	}
 }
+
+func TestSaveThatIsSlowEverywhereCausesNoElection(t *testing.T) {
+	inCluster(t, 3, func(c *cluster) {
+		c.template.SnapshotAfter = 100 * entryOverhead
+		c.network.SetDelay(time.Millisecond)
+		c.before = func(id fabric.MemberID, method string) error {
+			// The members' batches end at different entries.
+			time.Sleep(map[string]time.Duration{"Apply": time.Duration(id) * time.Millisecond, "Save": 3 * time.Second}[method])
+			return nil
+		}
+		c.start(1, 2, 3)
+		must(c, c.members[1].TransferLeadership(c.Context(), 3))
+		defer c.keepsLeader()()
+		c.offer(10*time.Second, 10*time.Millisecond, 0, 3)
+	})
+}

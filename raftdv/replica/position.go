@@ -108,7 +108,7 @@ func load[R any](ctx context.Context, s *storage, machine StateMachine[R]) (appl
 		return 0, err
 	}
 	if isDurable {
-		if err := s.bindMachine(source != nil); err != nil {
+		if err := s.bindMachine(); err != nil {
 			return 0, err
 		}
 	}
@@ -123,24 +123,17 @@ func load[R any](ctx context.Context, s *storage, machine StateMachine[R]) (appl
 	return source.index(), commit(durable, s.positionAt(source.meta.GetTerm(), source.index()))
 }
 
-// isRestoring reports whether a DurableMachine may hold only a part of the current snapshot.
-func (s *storage) isRestoring() bool {
-	return s.current.id != 0 && s.log.label.Restoring == s.current.id
-}
+// isRestoring reports whether a DurableMachine may hold only a part of the current snapshot, whatever its position says.
+// It replaces a snapshot that it has restored with a checkpoint.
+func (s *storage) isRestoring() bool { return s.log.label.Machine != 0 && s.current.hasState }
 
-// bindMachine records that the directory has a DurableMachine, and whether that is about to restore the current snapshot.
-func (s *storage) bindMachine(restoring bool) error {
-	before := s.log.label
-	if before.Machine == 0 {
-		s.log.label.Machine = rand.Uint64() | 1
-	}
-	if restoring {
-		s.log.label.Restoring = s.current.id
-	}
-
-	if s.log.label == before {
+// bindMachine records that the directory has a DurableMachine.
+func (s *storage) bindMachine() error {
+	if s.log.label.Machine != 0 {
 		return nil
 	}
+
+	s.log.label.Machine = rand.Uint64() | 1
 	if err := s.log.writeLabel(); err != nil {
 		return writeFailed(labelFile, err)
 	}

@@ -30,10 +30,12 @@ func (r *Replica[R]) Propose(ctx context.Context, command []byte) (R, error) {
 }
 
 // ProposeInTerm is like [Replica.Propose] for a command that is valid only while this member leads in the given term,
-// which [Replica.Lead] has returned. The command is committed in that term or never. In the second case the error wraps
-// [raftdv.ErrNotLeader], unless the call has ended with [ErrUnknownOutcome] before this member could know.
+// which [Replica.Lead] has returned. The command is committed in that term or never. If the leadership has ended
+// first, the error wraps [raftdv.ErrNotLeader], unless it is [ErrUnknownOutcome] because this member could not know that
+// in time. While the leadership is being transferred, it wraps [raftdv.ErrBusy].
 func (r *Replica[R]) ProposeInTerm(ctx context.Context, term uint64, command []byte) (none R, _ error) {
-	if term == 0 {
+	// The Node decides, but a former leader should not be told to try again.
+	if l := r.leaders.current.Load(); l.leader != r.cfg.ID || l.term != term {
 		return none, fmt.Errorf("replica: %w", raftdv.ErrNotLeader)
 	}
 	return r.propose(ctx, term, command)

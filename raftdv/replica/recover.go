@@ -87,7 +87,7 @@ func recoverStorage[R any](cfg *Config, s *storage, machine StateMachine[R]) (cl
 	if durable, ok := machine.(DurableMachine[R]); ok {
 		end, err = recoverDurable(s, durable, end)
 	} else if err = replayAll(s, machine); err == nil {
-		write = machine.Save()
+		write, err = capture(machine)
 	}
 	if err != nil {
 		return 0, err

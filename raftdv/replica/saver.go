@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -23,38 +22,31 @@ const (
 	maxSaveDelay = time.Minute
 )
 
-// A saver is the applier's state for writing snapshots, one at a time.
+// A saver is the applier's state for writing snapshots.
 type saver struct {
 	// unsaved is the size of the entries that were applied after the current snapshot.
 	unsaved int64
 	// checkpointDue is set while the current snapshot has a state that a DurableMachine has too.
 	checkpointDue bool
 
-	running *saving          // nil unless a snapshot is being written
-	delay   time.Duration    // after the last failure, or 0
-	retry   <-chan time.Time // not nil during that delay
+	// forLog writes the snapshots that replace entries. Those of a DurableMachine are checkpoints, which must not wait
+	// for the spools that forReaders writes.
+	forLog, forReaders slot
 
 	// Any goroutine may read these. writing is set while the function of Save runs, and written counts all its bytes.
 	writing atomic.Bool
 	written atomic.Int64
 }
 
-// A saving is a snapshot that a goroutine writes, and then passes to the loop.
-type saving struct {
-	spool  bool  // it is only for readers, and replaces no entries
-	covers int64 // the part of saver.unsaved that it replaces otherwise
+// A slot writes one snapshot at a time, on a goroutine of its own.
+type slot struct {
+	done   chan struct{} // nil unless a snapshot is being written; closed when err is set
+	err    error
 	cancel context.CancelFunc
+	covers int64 // the part of saver.unsaved that the snapshot replaces
 
-	done chan struct{} // closed when err is set
-	err  error
-}
-
-// done returns the channel of the running saving, or nil.
-func (s *saver) done() <-chan struct{} {
-	if s.running == nil {
-		return nil
-	}
-	return s.running.done
+	delay time.Duration    // after the last failure, or 0
+	retry <-chan time.Time // not nil during that delay
 }
 
 // restored records that a received snapshot has become the current one.
@@ -63,66 +55,71 @@ func (s *saver) restored(durable bool) {
 	s.checkpointDue = durable
 }
 
-// saveIfDue begins a snapshot if the log or a reader needs one. If the log is at its limit, it waits for that.
+// saveIfDue begins the snapshots that the log and readers need. If the log is at its limit, it waits for one.
 func (a *applier[R]) saveIfDue() {
-	s := &a.saver
-	if chans.IsClosed(s.done()) {
-		a.finishSave()
-	}
-
 	// The configuration at the machine's index is not known before the applier has got there.
 	if a.at.index < a.loaded || a.at.index == 0 {
 		return
 	}
 
+	s := &a.saver
+	a.poll(&s.forLog)
 	for s.unsaved/maxUnsaved >= a.cfg.SnapshotAfter && a.ctx.Err() == nil {
 		a.saveAtLimit()
 	}
 
+	// The demand is read last, because a Save that has just ended may have met it.
+	logIsFree, spoolIsFree := a.poll(&s.forLog), a.poll(&s.forReaders)
+	awaited, damaged := a.storage.copies.demand()
+	if awaited && a.durable != nil && spoolIsFree {
+		a.beginSave(&s.forReaders)
+	}
+
+	isDue := s.unsaved >= a.cfg.SnapshotAfter || s.checkpointDue || damaged
+	if logIsFree && (isDue || (awaited && a.durable == nil)) {
+		a.beginSave(&s.forLog)
+	}
+}
+
+// poll takes what has happened in s, and reports whether it can begin a snapshot.
+func (a *applier[R]) poll(s *slot) (isFree bool) {
 	select {
+	case <-s.done:
+		_ = a.finishSave(s) // It has been logged.
 	case <-s.retry:
 		s.retry = nil
 	default:
 	}
-	if s.running != nil || s.retry != nil {
-		return
-	}
-
-	switch {
-	case a.storage.copies.isAwaited():
-		a.beginSave(a.durable != nil)
-	case s.unsaved >= a.cfg.SnapshotAfter || s.checkpointDue:
-		a.beginSave(false)
-	}
+	return s.done == nil && s.retry == nil
 }
 
-// saveAtLimit waits for the running saving, or else for a last attempt.
+// saveAtLimit waits for the snapshot that is being written, or else for a last attempt.
 func (a *applier[R]) saveAtLimit() {
-	isLast := a.saver.running == nil
+	s := &a.saver.forLog
+	isLast := s.done == nil
 	if isLast {
-		a.beginSave(false)
+		a.beginSave(s)
 	}
 
 	a.activity.Store(&awaitingSave)
-	if !chans.Await(a.ctx, a.saver.done()) {
+	if !chans.Await(a.ctx, s.done) {
 		return
 	}
-	if err := a.finishSave(); err != nil && isLast {
+	if err := a.finishSave(s); err != nil && isLast {
 		a.fail(fmt.Errorf("the log has reached %d times Config.SnapshotAfter without a snapshot: %w", maxUnsaved, err))
 	}
 }
 
-// beginSave begins a spool, or else the next snapshot for the log, which is a checkpoint for a DurableMachine.
-func (a *applier[R]) beginSave(spool bool) {
+// beginSave begins a snapshot in s, unless the replica stops.
+func (a *applier[R]) beginSave(s *slot) {
+	isSpool := s == &a.saver.forReaders
 	var write func(io.Writer) error
-	if spool || a.durable == nil {
+	if isSpool || a.durable == nil {
 		a.watchdog.wake()
-		a.call(func() error {
+		a.call(func() (err error) {
 			a.activity.Store(&inSave)
-			if write = a.machine.Save(); write == nil {
-				return errors.New("the state machine's Save has returned nil: return a function, even for an empty state")
-			}
-			return nil
+			write, err = capture(a.machine)
+			return err
 		})
 		if write == nil {
 			return
@@ -132,14 +129,14 @@ func (a *applier[R]) beginSave(spool bool) {
 	}
 
 	ctx, cancel := context.WithCancel(a.ctx)
-	s := &saving{spool: spool, covers: a.saver.unsaved, cancel: cancel, done: make(chan struct{})}
-	a.saver.running = s
+	done := make(chan struct{})
+	*s = slot{done: done, cancel: cancel, covers: a.saver.unsaved, delay: s.delay}
 	meta := &raftpb.SnapshotMetadata{Index: new(a.at.index), Term: new(a.at.term), ConfState: a.conf}
 
 	go func() {
-		defer close(s.done)
+		defer close(done)
 		defer cancel()
-		s.err = a.save(ctx, meta, write, spool)
+		s.err = a.save(ctx, meta, write, isSpool)
 	}()
 }
 
@@ -163,37 +160,36 @@ func (r *Replica[R]) save(ctx context.Context, meta *raftpb.SnapshotMetadata, wr
 	return err
 }
 
-// finishSave takes the result of the running saving, which has ended.
-func (a *applier[R]) finishSave() error {
-	s := &a.saver
-	ended := s.running
-	s.running = nil
-
+// finishSave takes the result of the snapshot in s, which has ended.
+func (a *applier[R]) finishSave(s *slot) error {
+	s.done = nil
 	switch {
 	case a.ctx.Err() != nil:
-	case ended.err != nil:
+	case s.err != nil:
 		s.delay = min(max(2*s.delay, minSaveDelay), maxSaveDelay)
 		s.retry = time.After(s.delay)
 		a.logger.Error("a snapshot has failed, and will be tried again; the member stops if its log reaches the limit first",
-			slog.Duration("delay", s.delay), slog.Int64("log-bytes", s.unsaved),
-			slog.Int64("limit", maxUnsaved*a.cfg.SnapshotAfter), slog.Any("error", ended.err))
-	case ended.spool:
-		s.delay = 0
+			slog.Duration("delay", s.delay), slog.Int64("log-bytes", a.saver.unsaved),
+			slog.Int64("limit", maxUnsaved*a.cfg.SnapshotAfter), slog.Any("error", s.err))
+	case s == &a.saver.forLog:
+		a.saver.unsaved -= s.covers
+		a.saver.checkpointDue = false
+		fallthrough
 	default:
 		s.delay = 0
-		s.unsaved -= ended.covers
-		s.checkpointDue = false
 	}
-	return ended.err
+	return s.err
 }
 
-// cancelSave ends the running saving, if there is one.
-func (a *applier[R]) cancelSave() {
-	if s := a.saver.running; s != nil {
-		a.activity.Store(&awaitingSave)
-		s.cancel()
-		<-s.done
-		a.saver.running = nil
+// cancelSaves ends the snapshots that are being written.
+func (a *applier[R]) cancelSaves() {
+	for _, s := range []*slot{&a.saver.forLog, &a.saver.forReaders} {
+		if s.done != nil {
+			a.activity.Store(&awaitingSave)
+			s.cancel()
+			<-s.done
+			s.done = nil
+		}
 	}
 }
 

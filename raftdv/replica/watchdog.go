@@ -4,18 +4,12 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/chans"
-	"github.com/raftdv/dv/raftdv/status"
 )
 
-const (
-	// hangTime is for how long the program's code must make no progress before that is logged. The report is repeated
-	// whenever the time has doubled.
-	hangTime = 10 * time.Second
-	// The members' backlogs are compared whenever this share of the limit has been committed.
-	comparisonShare = 8
-)
+// hangTime is for how long the program's code must make no progress before that is logged. The report is repeated
+// whenever the time has doubled.
+const hangTime = 10 * time.Second
 
 // A watchdog acts on state machines that hang or fall behind. It looks once a tick, and only while the applier works.
 type watchdog struct {
@@ -23,9 +17,8 @@ type watchdog struct {
 
 	// The goroutine of Replica.watch owns the fields below.
 	applying, saving stall
-	// waited is when an entry began to wait for the stalled applier, and overtaken when a voter had applied it.
-	waited, overtaken time.Time
-	congestion        congestion
+	handover         handover
+	congestion       congestion
 }
 
 func (w *watchdog) wake() { chans.Signal(w.woken) }
@@ -62,8 +55,7 @@ func (r *Replica[R]) look(now time.Time) (active bool) {
 	if hangs && r.Leader() == r.cfg.ID && r.backlog.committed.Load() > r.backlog.applied.Load() {
 		r.handOver(now)
 	} else {
-		w.waited = time.Time{}
-		w.overtaken = time.Time{}
+		w.handover = handover{}
 	}
 
 	r.compareBacklogs(now)
@@ -95,90 +87,45 @@ func (s *stall) observe(now time.Time, working bool, progress uint64) (took time
 	return took, true
 }
 
-// handOver transfers the leadership of a member whose state machine is stalled, once a voter has been past that point
-// for an election timeout, and for as long as it took to get there. A command that is long everywhere thus moves
-// nothing.
-func (r *Replica[R]) handOver(now time.Time) {
-	w := &r.watchdog
-	if w.waited.IsZero() {
-		w.waited = now
+// A handover decides when a leader whose state machine is stalled gives way to the best other voter. That voter must
+// have been past the leader's entry, and have kept working, for an election timeout, and for as long as it took to get
+// there. A call that is long everywhere thus moves nothing.
+type handover struct {
+	waited    time.Time // when an entry began to wait
+	overtaken time.Time // from when the voter was past it and working, or zero
+	voter     stall
+}
+
+// isDue takes the voter's applied index, and the index of the entry at which the leader is stalled.
+func (h *handover) isDue(now time.Time, applied, stalled, committed uint64, timeout time.Duration) bool {
+	if h.waited.IsZero() {
+		h.waited = now
 	}
 
-	// The members' batches end at different entries, so a voter may report more although it is stalled at the same.
-	successor := bestSuccessor(r.State().Health, r.cfg.ID)
+	// The members' batches end at different entries, so the voter may be in the same call, such as Save, a little
+	// further on. The longer the leader is stalled, the slower the voter may be.
+	pause, _ := h.voter.observe(now, applied < committed, applied)
 	switch {
-	case successor.Applied < max(r.applier.running.Load(), r.backlog.applied.Load()+1):
-		w.overtaken = time.Time{}
-		return
-	case w.overtaken.IsZero():
-		w.overtaken = now
+	case applied < stalled || pause > max(timeout/2, now.Sub(h.waited)/4):
+		h.overtaken = time.Time{}
+	case h.overtaken.IsZero():
+		h.overtaken = now
+	case now.Sub(h.overtaken) >= max(h.overtaken.Sub(h.waited), timeout):
+		h.overtaken = time.Time{} // If the transfer fails, the next one waits longer.
+		return true
 	}
-	if now.Sub(w.overtaken) < max(w.overtaken.Sub(w.waited), r.cfg.electionTimeout()) {
+	return false
+}
+
+// handOver transfers the leadership of a member whose state machine is stalled, if that is due.
+func (r *Replica[R]) handOver(now time.Time) {
+	successor := bestSuccessor(r.State().Health, r.cfg.ID)
+	stalled := max(r.applier.running.Load(), r.backlog.applied.Load()+1)
+	if !r.watchdog.handover.isDue(now, successor.Applied, stalled, r.backlog.committed.Load(), r.cfg.electionTimeout()) {
 		return
 	}
 
 	r.logger.Warn("transferring the leadership, because the state machine hangs",
 		slog.String("doing", r.applier.describe()), slog.String("successor", successor.Member.String()))
 	r.node.TransferLeadership(r.ctx, uint64(r.cfg.ID), uint64(successor.Member))
-	w.overtaken = time.Time{} // If it fails, the next attempt waits longer.
-}
-
-// congestion estimates the other members' backlogs from their applied indexes. If the leader's is full, or those of so
-// many voters that no majority remains, a command would wait until its outcome is unknown.
-type congestion struct {
-	// These describe this member's backlog at the last comparison.
-	committed uint64
-	total     int64
-
-	entrySize int64     // the mean, before that comparison
-	since     time.Time // from when too many members were behind, or zero
-}
-
-func (r *Replica[R]) compareBacklogs(now time.Time) {
-	c := &r.watchdog.congestion
-	committed, total := r.backlog.committed.Load(), r.backlog.total.Load()
-	if total-c.total >= r.backlog.limit/comparisonShare && committed > c.committed {
-		c.entrySize = max((total-c.total)/int64(committed-c.committed), entryOverhead)
-		c.committed = committed
-		c.total = total
-	} else if c.since.IsZero() {
-		return
-	}
-
-	// A report is a little old, so only a lasting lag counts. It then counts until it has clearly shrunk.
-	health := r.State().Health
-	isBeyond := func(bytes int64) bool {
-		return blocksCommits(health, r.cfg.ID, r.Leader(), committed-min(uint64(bytes/c.entrySize)+1, committed))
-	}
-	isNear := isBeyond(r.backlog.limit / 2)
-	switch {
-	case isNear && c.since.IsZero():
-		c.since = now
-	case !isNear && !isBeyond(r.backlog.limit/4):
-		c.since = time.Time{}
-	}
-	r.admission.congested.Store(isNear && now.Sub(c.since) >= r.cfg.electionTimeout())
-}
-
-// blocksCommits reports whether the members other than self that have applied less than index include the leader, or
-// leave no majority.
-func blocksCommits(h *status.Health, self, leader fabric.MemberID, index uint64) bool {
-	var voters, working, behind int
-	for _, m := range h.Members {
-		if m.Learner {
-			continue
-		}
-
-		voters++
-		switch {
-		case !m.Replicates():
-		case m.Member == self || m.Unmeasured || m.Applied >= index:
-			working++
-		case m.Member == leader:
-			return true
-		default:
-			behind++
-		}
-	}
-	return behind > 0 && working <= voters/2
 }
