@@ -43,6 +43,8 @@ type RaftSetting struct {
 	// Rate, unless it is 0, is the mean number of proposals per second, which then arrive independently of each
 	// other and of their results.
 	Rate int
+	// Bolt gives the members a state in bbolt, which is synced after each batch of proposals, before their results.
+	Bolt bool
 }
 
 // RaftConfig configures RunRaft.
@@ -156,7 +158,8 @@ func (c *RaftConfig) cellsOfRow(row string) (cells []raftCell) {
 func (c raftCell) usable(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		s, _ := findRaftSystem(name)
-		return (s.leaderOnly && c.Clients == AtFollower) || (s.durableOnly && c.Disk == DiskNone)
+		lacksState := c.Bolt && !s.appliesBatches
+		return lacksState || (s.leaderOnly && c.Clients == AtFollower) || (s.durableOnly && c.Disk == DiskNone)
 	})
 }
 
@@ -174,6 +177,9 @@ func (c raftCell) String() string {
 		text += ", real disk"
 	} else if c.isEmulatedDisk() {
 		text += ", emulated disk " + c.Disk
+	}
+	if c.Bolt {
+		text += ", state in bbolt"
 	}
 	if c.RTT > 0 {
 		text += fmt.Sprintf(", emulated round trips of %v", c.RTT)
@@ -197,6 +203,7 @@ func (c raftCell) setting() map[string]any {
 		"rtt":       c.RTT.String(),
 		"clients":   c.Clients,
 		"rate":      c.Rate,
+		"bbolt":     c.Bolt,
 	}
 	if c.row != "" {
 		setting["row"] = c.row

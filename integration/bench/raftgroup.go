@@ -102,6 +102,7 @@ func (g *raftGroup) start(ctx context.Context, command []string, system string) 
 		System:    system,
 		Port:      g.cell.port.name,
 		Addrs:     map[uint64]string{},
+		Bolt:      g.cell.Bolt,
 		Durable:   g.cell.Disk != DiskNone,
 		SharedDir: g.dir,
 		Size:      g.cell.size,

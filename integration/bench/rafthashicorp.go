@@ -2,6 +2,7 @@ package bench
 
 import (
 	"crypto/tls"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -20,7 +21,13 @@ import (
 )
 
 func init() {
-	raftSystems = append(raftSystems, raftSystem{name: "hashicorp", isPeer: true, leaderOnly: true, start: startHashicorp})
+	raftSystems = append(raftSystems, raftSystem{
+		name:           "hashicorp",
+		isPeer:         true,
+		leaderOnly:     true,
+		appliesBatches: true,
+		start:          startHashicorp,
+	})
 
 	// raft-wal imports the package capnslog, which redirects the standard logger of the whole program.
 	log.SetOutput(os.Stderr)
@@ -131,16 +138,26 @@ var _ raft.BatchingFSM = hashicorpMachine{}
 
 var errNoSnapshots = errors.New("the benchmark's state machine has no snapshots")
 
-func (m hashicorpMachine) Apply(entry *raft.Log) any {
-	if entry.Type == raft.LogCommand {
-		m.env.apply(entry.Data)
-	}
-	return nil
-}
+func (m hashicorpMachine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
 func (m hashicorpMachine) ApplyBatch(entries []*raft.Log) []any {
+	state := m.env.state
+	var err error
 	for _, entry := range entries {
-		m.Apply(entry)
+		switch {
+		case entry.Type != raft.LogCommand:
+		case state != nil:
+			err = errors.Join(err, state.put(entry.Index, entry.Data))
+		default:
+			m.env.apply(entry.Data)
+		}
+	}
+
+	if state != nil {
+		err = errors.Join(err, state.commit(binary.BigEndian.AppendUint64(nil, entries[len(entries)-1].Index)))
+	}
+	if err != nil {
+		m.env.fail(err)
 	}
 	return make([]any, len(entries))
 }

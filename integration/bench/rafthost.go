@@ -30,6 +30,7 @@ type raftSetup struct {
 	Addrs  map[uint64]string // of all members, whose IDs start at 1
 
 	Durable   bool   // whether the log must be synced to Dir
+	Bolt      bool   // see RaftSetting.Bolt
 	Dir       string // the member's own
 	SharedDir string // for shared memory
 
@@ -151,6 +152,11 @@ func (h *raftHost) start() (err error) {
 
 	if err := os.MkdirAll(env.Dir, 0o700); err != nil {
 		return err
+	}
+	if env.Bolt {
+		if env.state, err = openBoltState(env); err != nil {
+			return err
+		}
 	}
 	env.listener, err = hostproc.Listener()
 	if err != nil {

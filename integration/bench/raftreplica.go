@@ -13,7 +13,7 @@ import (
 )
 
 func init() {
-	raftSystems = append(raftSystems, raftSystem{name: "replica", durableOnly: true, start: startReplica})
+	raftSystems = append(raftSystems, raftSystem{name: "replica", durableOnly: true, appliesBatches: true, start: startReplica})
 }
 
 // startReplica starts a replica.Replica. It writes and compacts its log itself.
@@ -32,7 +32,11 @@ func startReplica(env *raftEnv) (*raftMember, error) {
 	if err := replica.Create(cfg); err != nil {
 		return nil, err
 	}
-	r, err := replica.Open(cfg, replicaMachine{env: env})
+	var machine replica.StateMachine[struct{}] = replicaMachine{env: env}
+	if env.state != nil {
+		machine = durableMachine{replicaMachine{env: env}}
+	}
+	r, err := replica.Open(cfg, machine)
 	if err != nil {
 		return nil, err
 	}
@@ -65,3 +69,15 @@ func (replicaMachine) Save() func(io.Writer) error { return func(io.Writer) erro
 func (replicaMachine) Restore(io.Reader) error {
 	return errors.New("the member fell so far behind that it was sent a snapshot")
 }
+
+// A durableMachine is a replicaMachine with a boltState.
+type durableMachine struct{ replicaMachine }
+
+func (m durableMachine) Apply(index uint64, command []byte) (struct{}, error) {
+	return struct{}{}, m.env.state.put(index, command)
+}
+
+func (m durableMachine) Commit(position []byte) error { return m.env.state.commit(position) }
+
+// Position returns nil, because a member never restarts.
+func (durableMachine) Position() ([]byte, error) { return nil, nil }

@@ -17,6 +17,7 @@ type RaftRow struct {
 	inFlight int
 	rate     int
 	size     int // defaultSize by default
+	bolt     bool
 }
 
 const (
@@ -49,6 +50,8 @@ var RaftRows = []RaftRow{
 	{Name: "near-arrivals", What: "the same with 5,000 independent arrivals a second", disk: slowSync, rtt: nearRTT, rate: 5000},
 
 	{Name: "far-64", What: "emulated syncs of 1 ms and round trips of 2 ms, 64 clients", disk: fastSync, rtt: farRTT, inFlight: 64},
+
+	{Name: "bbolt-64", What: "logs and a state in bbolt on the disk of --dir, 64 clients", disk: DiskReal, inFlight: 64, bolt: true},
 }
 
 // RaftRowNames returns the names that RaftConfig.Rows accepts.
@@ -61,7 +64,7 @@ func RaftRowNames() (names []string) {
 
 // applyTo returns cfg with the row's settings.
 func (r RaftRow) applyTo(cfg RaftConfig) *RaftConfig {
-	cfg.RaftSetting = RaftSetting{Disk: r.disk, RTT: r.rtt, Clients: cmp.Or(r.clients, AtLeader), Rate: r.rate}
+	cfg.RaftSetting = RaftSetting{Disk: r.disk, RTT: r.rtt, Clients: cmp.Or(r.clients, AtLeader), Rate: r.rate, Bolt: r.bolt}
 	cfg.InFlight = []int{r.inFlight}
 	cfg.Size = cmp.Or(r.size, defaultSize)
 

@@ -24,6 +24,8 @@ type raftSystem struct {
 	leaderOnly bool
 	// durableOnly reports whether the system cannot keep its log in memory alone.
 	durableOnly bool
+	// appliesBatches reports whether the system can have a boltState.
+	appliesBatches bool
 	// start starts a member of a new group, which runs until its process ends. All members start at the same time.
 	start func(*raftEnv) (*raftMember, error)
 }
@@ -65,6 +67,8 @@ type raftEnv struct {
 	tls *tls.Config
 	// apply is the state machine. It must be called for each committed proposal, in the order of the log.
 	apply func(data []byte)
+	// state is nil unless the proposals must be stored there, which then calls apply.
+	state *boltState
 	// fail ends the process, and with it the measurement.
 	fail func(error)
 }

@@ -81,8 +81,8 @@ func (t *libraryTable) cells(row []comparison) ([]string, error) {
 
 	for _, library := range t.Libraries {
 		against := slices.DeleteFunc(slices.Clone(row), func(c comparison) bool { return c.Systems[0] != library })
-		if len(against) == 0 && row[0].Setting["disk"] == bench.DiskNone {
-			cells = append(cells, "–", "–", "–") // The library always writes to a disk.
+		if len(against) == 0 && (row[0].Setting["disk"] == bench.DiskNone || row[0].hasBolt()) {
+			cells = append(cells, "–", "–", "–") // The library always writes to a disk, or has no state machine.
 			continue
 		}
 
@@ -122,6 +122,8 @@ func (c comparison) number(setting string) float64 {
 	return x
 }
 
+func (c comparison) hasBolt() bool { return c.Setting["bbolt"] == true }
+
 func (c comparison) describeLog() (string, error) {
 	var text string
 	switch disk := fmt.Sprint(c.Setting["disk"]); disk {
@@ -135,6 +137,10 @@ func (c comparison) describeLog() (string, error) {
 			return "", err
 		}
 		text = fmt.Sprintf("%s %v ms", model.Kind, measure.Millis(model.Delay))
+	}
+
+	if c.hasBolt() {
+		text += ", state in bbolt"
 	}
 
 	rtt, err := time.ParseDuration(fmt.Sprint(c.Setting["rtt"]))
