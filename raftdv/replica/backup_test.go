@@ -43,6 +43,7 @@ func (c *cluster) startFounded(found func(Config) (uint64, error)) {
 
 func TestBackupAtLaggingFollowerHasEveryAcknowledgedCommand(t *testing.T) {
 	withBothMachines(t, 3, func(c *cluster) {
+		c.template.RetryTimeout = 3 * time.Second
 		slow, leader := c.startSlow()
 		follower := leader%3 + 1
 		c.put(leader, 5)
@@ -115,13 +116,14 @@ func TestRestoreRefusesDamagedBackupAndUsedDirectory(t *testing.T) {
 
 func TestSlowWriterOfBackupDelaysNothingAndGetsNoLaterCommand(t *testing.T) {
 	withBothMachines(t, 1, func(c *cluster) {
+		c.template.CatchUpTimeout = time.Second
 		c.start(1)
 		c.putLong(1)
 		want := slices.Clone(c.want)
 
 		r, w := io.Pipe()
 		go func() { w.CloseWithError(c.members[1].Backup(c.Context(), w)) }()
-		time.Sleep(5 * time.Minute)
+		time.Sleep(2 * c.template.CatchUpTimeout)
 		c.put(1, 30)
 
 		c.want = want

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 func TestDurableMachineIsNeitherCopiedNorRestoredAndAppliesNothingTwice(t *testing.T) {
@@ -176,7 +177,8 @@ func TestInterruptedRestoreIsRepeatedWhateverThePosition(t *testing.T) {
 func TestJoinersAndBackupsShareOneSaveThatIsThenRemoved(t *testing.T) {
 	inDurableCluster(t, 1, func(c *cluster) {
 		c.template.MaxCatchUpBytes = 1
-		c.before = in("write", func() { time.Sleep(20 * time.Second) })
+		c.template.CatchUpTimeout = 3 * time.Second
+		c.before = in("write", func() { time.Sleep(sweep.Size(4*time.Second, 20*time.Second)) })
 		c.start(1)
 		c.put(1, 30)
 		m := c.members[1]
@@ -191,7 +193,7 @@ func TestJoinersAndBackupsShareOneSaveThatIsThenRemoved(t *testing.T) {
 			c.Errorf("the leader has saved its state %d times", saves)
 		}
 
-		time.Sleep(2 * time.Minute)
+		time.Sleep(c.template.CatchUpTimeout)
 		if names := c.files(1, snapshotPrefix); len(names) != 1 {
 			c.Errorf("the leader has %q, want only a checkpoint", names)
 		}
@@ -232,7 +234,7 @@ func TestJoinThatOutlastsLimitsOfCatchUpEnds(t *testing.T) {
 }
 
 func TestRecoveryOfDurableMachineCanBeInterruptedAnywhere(t *testing.T) {
-	for calls := range 12 {
+	for calls := 0; calls < 12; calls += sweep.Size(2, 1) {
 		inDurableCluster(t, 3, func(c *cluster) {
 			c.start(1, 2, 3)
 			leader, follower := c.roles()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 var errBroken = errors.New("the bug in the program")
@@ -43,12 +44,11 @@ func TestFailureInAnyMethodStopsMemberWithItsCauseAndLosesNothing(t *testing.T) 
 			}
 
 			t.Run(method+"/"+cause, func(t *testing.T) {
-				withBothMachines(t, 3, func(c *cluster) {
-					if method == "Commit" && c.states == nil {
-						return
-					}
-					c.failIn(method, cause, fail)
-				})
+				test := func(c *cluster) { c.failIn(method, cause, fail) }
+				inDurableCluster(t, 3, test)
+				if method != "Commit" && sweep.Size(strings.HasPrefix(cause, "panic"), true) {
+					inCluster(t, 3, test)
+				}
 			})
 		}
 	}

@@ -122,7 +122,7 @@ func TestBurstOfSlowCommandsCausesNoElectionAndNoError(t *testing.T) {
 
 func TestFivefoldOverloadIsRefusedEarlyAndKeepsCapacity(t *testing.T) {
 	const cost = 5 * time.Millisecond
-	duration := sweep.Size(6*time.Second, 30*time.Second)
+	duration := sweep.Size(3*time.Second, 30*time.Second)
 
 	for name, everywhere := range map[string]bool{"at the leader": false, "at all members": true} {
 		t.Run(name, func(t *testing.T) {
@@ -205,7 +205,7 @@ func TestBacklogOfSlowMembersIsBounded(t *testing.T) {
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
-					o = c.offer(sweep.Size(15*time.Second, time.Minute), 5*time.Millisecond, size, fast...)
+					o = c.offer(sweep.Size(7*time.Second, time.Minute), 5*time.Millisecond, size, fast...)
 				}()
 				for !chans.IsClosed(done) {
 					time.Sleep(100 * time.Millisecond)
@@ -239,8 +239,8 @@ func TestCommandThatIsLongEverywhereCausesNoElectionAndNoRefusal(t *testing.T) {
 		slow, leader := c.startSlow()
 		defer c.keepsLeader()()
 
-		slow.set(20*time.Second, 1, 2, 3)
-		slow.set(25*time.Second, leader)
+		slow.set(4*time.Second, 1, 2, 3)
+		slow.set(6*time.Second, leader)
 		var calls sync.WaitGroup
 		for i := range 100 {
 			calls.Go(func() {
@@ -319,11 +319,11 @@ func TestHangAtAllMembersOrAtFollowerCausesNoElection(t *testing.T) {
 			slow, leader := c.startSlow()
 			defer c.keepsLeader()()
 
-			slow.set(time.Minute, leader%3+1)
+			slow.set(10*time.Second, leader%3+1)
 			if all {
-				slow.set(time.Minute, 1, 2, 3)
+				slow.set(10*time.Second, 1, 2, 3)
 			}
-			if o := c.offer(20*time.Second, 100*time.Millisecond, 0, leader); (o.acknowledged.Load() == 0) != all {
+			if o := c.offer(4*time.Second, 100*time.Millisecond, 0, leader); (o.acknowledged.Load() == 0) != all {
 				c.Errorf("%d commands were acknowledged", o.acknowledged.Load())
 			}
 		})
@@ -342,6 +342,6 @@ func TestSaveThatIsSlowEverywhereCausesNoElection(t *testing.T) {
 		c.start(1, 2, 3)
 		must(c, c.members[1].TransferLeadership(c.Context(), 3))
 		defer c.keepsLeader()()
-		c.offer(10*time.Second, 10*time.Millisecond, 0, 3)
+		c.offer(5*time.Second, 10*time.Millisecond, 0, 3)
 	})
 }

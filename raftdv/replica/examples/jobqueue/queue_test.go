@@ -75,7 +75,7 @@ func (c *cluster) join(id fabric.MemberID, first *Queue, firstID fabric.MemberID
 
 func (c *cluster) claim(q *Queue, want string) Job {
 	c.Helper()
-	job, err := q.Claim(c.Context(), time.Minute)
+	job, err := q.Claim(c.Context(), 2*time.Second)
 	if err != nil || string(job.Payload) != want {
 		c.Fatalf("Claim() = %q, %v, want %q", job.Payload, err, want)
 	}
@@ -110,7 +110,7 @@ func TestNextLeaderReapsClaimAndRestoredClusterReusesNoNumber(t *testing.T) {
 		must(t, third.Finish(ctx, c.claim(second, "a")))
 		abandoned := c.claim(third, "b")
 		must(t, first.Close())
-		time.Sleep(time.Minute + 3*time.Second)
+		time.Sleep(5 * time.Second)
 
 		again := c.claim(second, "b")
 		if err := second.Finish(ctx, abandoned); !errors.Is(err, ErrExpired) || again.Claim <= abandoned.Claim {
