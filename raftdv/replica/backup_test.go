@@ -99,7 +99,14 @@ func TestRestoreRefusesDamagedBackupAndUsedDirectory(t *testing.T) {
 			damaged[fmt.Sprint("cut at ", size)] = backup[:size]
 		}
 		for name, content := range damaged {
-			if _, err := Restore(c.config(7), bytes.NewReader(content), Floor{}); !strings.Contains(fmt.Sprint(err), "the backup is incomplete") {
+			if _, err := Restore(
+				c.config(7),
+				bytes.NewReader(content),
+				Floor{},
+			); !strings.Contains(
+				fmt.Sprint(err),
+				"the backup is incomplete",
+			) {
 				c.Errorf("%s: Restore returned %v", name, err)
 			}
 		}

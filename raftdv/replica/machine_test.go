@@ -219,7 +219,12 @@ func TestFunctionOfSaveIsCalledOnceWhateverTheDiskDoes(t *testing.T) {
 			c.members[1].Backup(c.Context(), io.Discard)
 			c.members[1].Close()
 			if saves := c.members[1].list.saves.Load(); saves == 0 || writes.Load() != saves {
-				c.Errorf("if the disk fails after %d calls, Save is called %d times, and its function %d times", calls, saves, writes.Load())
+				c.Errorf(
+					"if the disk fails after %d calls, Save is called %d times, and its function %d times",
+					calls,
+					saves,
+					writes.Load(),
+				)
 			}
 		})
 	}
