@@ -233,6 +233,39 @@ func TestJoinThatOutlastsLimitsOfCatchUpEnds(t *testing.T) {
 	})
 }
 
+func TestRecoveryTrustsNoPositionDuringRestore(t *testing.T) {
+	inDurableCluster(t, 3, func(c *cluster) {
+		leader, follower := c.leaveBehind()
+		var armed atomic.Bool
+		armed.Store(true)
+		c.before = failOnce(&armed, follower, "Restore", func() error { return errCrash })
+		c.start(follower)
+		c.awaitFailure(follower, errCrash)
+		c.cutPower(leader, 6-leader-follower)
+
+		// A recovery is interrupted once it has committed the machine.
+		for calls := 0; ; calls++ {
+			c.disks[follower].FailAfter(calls, errCrash)
+			_, err := Recover(c.config(follower), c.newList(follower).machine())
+			wantError(c.T, err, errCrash, false)
+			c.disks[follower].CutPower(0)
+			p, err := positionOf(c.newList(follower).machine().(DurableMachine[int]))
+			must(c, err)
+			if p.cluster != 0 && p.cluster != uint64(c.template.Network.ClusterID) {
+				break
+			}
+		}
+		// So is the restore of the next start.
+		c.states[follower].commands = c.states[follower].commands[:1]
+
+		id, err := Recover(c.config(follower), c.newList(follower).machine())
+		must(c, err)
+		c.template.Network.ClusterID = id
+		c.start(follower)
+		c.check(follower)
+	})
+}
+
 func TestRecoveryOfDurableMachineCanBeInterruptedAnywhere(t *testing.T) {
 	for calls := 0; calls < 12; calls += sweep.Size(2, 1) {
 		inDurableCluster(t, 3, func(c *cluster) {

@@ -102,7 +102,7 @@ func recoverStorage[R any](cfg *Config, s *storage, machine StateMachine[R]) (cl
 // recoverDurable brings machine to the position end, and returns that. The machine commits only once, and with the new
 // cluster's ID, so that the old cluster never takes its uncommitted commands for committed ones.
 func recoverDurable[R any](s *storage, machine DurableMachine[R], end position) (position, error) {
-	if p, err := positionOf(machine); err == nil && s.isRecovered(p) {
+	if p, err := positionOf(machine); err == nil && !s.isRestoring() && s.isRecovered(p) {
 		return p, s.repair()
 	}
 	if err := replayAll(s, machine); err != nil {
