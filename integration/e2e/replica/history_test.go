@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"encoding/json"
-	"io"
 	"maps"
 	"math"
 	"slices"
@@ -11,36 +9,10 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// registers is the state machine. A command sets a register, and its result is the previous value.
-type registers struct {
-	values   map[int]int
-	restored func()
-}
-
-type swap struct{ Key, Value int }
-
-func (r *registers) Apply(command []byte) (previous int) {
-	var s swap
-	json.Unmarshal(command, &s)
-	previous = r.values[s.Key]
-	r.values[s.Key] = s.Value
-	return previous
-}
-
-func (r *registers) Save() func(io.Writer) error {
-	values := maps.Clone(r.values)
-	return func(w io.Writer) error { return json.NewEncoder(w).Encode(values) }
-}
-
-func (r *registers) Restore(from io.Reader) error {
-	r.restored()
-	clear(r.values)
-	return json.NewDecoder(from).Decode(&r.values)
-}
-
 // An operation reads a register, and also writes it unless value is 0. All written values differ.
 type operation struct {
 	key, value int
+	term       uint64 // to which the write is confined, or 0
 	seen       int
 	unknown    bool // the write has returned no result
 }
@@ -57,7 +29,7 @@ var model = porcupine.Model{
 	Init: func() any { return 0 },
 	Step: func(state, input, _ any) (bool, any) {
 		op := input.(operation)
-		ok := op.unknown || state == op.seen
+		ok := state == op.seen
 		if op.value == 0 {
 			return ok, state
 		}
@@ -94,4 +66,20 @@ func (h *history) add(call int64, op operation) {
 	h.ops = append(h.ops, porcupine.Operation{Input: op, Call: call, Return: end})
 }
 
-func (h *history) isLinearizable() bool { return porcupine.CheckOperations(model, h.ops) }
+// isLinearizable checks the history. results has the result of each write that a state machine has applied, by its
+// value. It decides the unknown outcomes, each of which would otherwise double the time of the search.
+func (h *history) isLinearizable(results map[int]int) bool {
+	var ops []porcupine.Operation
+	for _, recorded := range h.ops {
+		if op := recorded.Input.(operation); op.unknown {
+			result, isApplied := results[op.value]
+			if !isApplied {
+				continue
+			}
+			op.seen = result
+			recorded.Input = op
+		}
+		ops = append(ops, recorded)
+	}
+	return porcupine.CheckOperations(model, ops)
+}
