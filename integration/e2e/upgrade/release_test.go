@@ -23,18 +23,17 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// extractRelease returns a directory with the source of the release. Its path is constant, so that Go's build cache
-// applies.
-func extractRelease(t *testing.T) string {
-	testenv.Require(t, testenv.Commit(releaseCommit))
+// extract returns a directory with the source of a commit. Its path is constant, so that Go's build cache applies.
+func extract(t *testing.T, commit string) string {
+	testenv.Require(t, testenv.Commit(commit))
 	root, err := toolchain.RepositoryRoot(t.Context())
 	must(t, err)
 
-	dir := filepath.Join(root, ".build", "release-"+releaseCommit)
+	dir := filepath.Join(root, ".build", "release-"+commit)
 	must(t, os.MkdirAll(dir, 0o755))
 	archive := filepath.Join(t.TempDir(), "release.tar")
 	for _, command := range [][]string{
-		{"git", "-C", root, "archive", "--output", archive, releaseCommit},
+		{"git", "-C", root, "archive", "--output", archive, commit},
 		{"tar", "-C", dir, "-xf", archive},
 	} {
 		if out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {

@@ -31,7 +31,7 @@ type store interface {
 
 // The logs are kept short, so that a member that returns needs a snapshot from one of the other version.
 func TestUpgradeFromReleaseLosesNoWrite(t *testing.T) {
-	release := extractRelease(t)
+	release := extract(t, releaseCommit)
 
 	t.Run("etcd-dv", func(t *testing.T) {
 		b := build(t, release, cluster.EtcdDV)
