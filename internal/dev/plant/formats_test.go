@@ -138,6 +138,20 @@ var formatChanges = []driverBug{
 		test: "TestDirectoryOfFormat1StaysReadable",
 	},
 	{
+		name: "a replica's position is longer",
+		file: "raftdv/replica/position.go",
+		old:  "positionSize    = 1 + 4*8",
+		new:  "positionSize    = 1 + 5*8",
+		test: "TestDurableMachineOfFormat2ContinuesFromItsPosition",
+	},
+	{
+		name: "a replica's snapshot begins differently",
+		file: "raftdv/replica/format.go",
+		old:  "x00dv-replica",
+		new:  "x00dv-Replica",
+		test: "TestBackupOfFormat2StaysReadable",
+	},
+	{
 		name: "a replica's command has a shorter header",
 		file: "raftdv/replica/format.go",
 		old:  "data[commandHeaderSize:len(data)",
