@@ -1001,7 +1001,7 @@ var driverBugs = []driverBug{
 	{
 		name: "a replica does not sync a snapshot",
 		file: "raftdv/replica/snapshot.go",
-		old:  "w.explain(w.file.Sync())",
+		old:  "w.explain(file.Sync())",
 		new:  "nil",
 		test: "TestStorageKeepsEveryCompleteChangeThroughCrashes",
 	},
@@ -1056,7 +1056,7 @@ var driverBugs = []driverBug{
 	},
 	{
 		name: "a replica repeats its request IDs after a restart",
-		file: "raftdv/replica/request.go",
+		file: "raftdv/replica/requests.go",
 		old:  "rand.Uint64() >> 1",
 		new:  "rand.Uint64() & 0",
 		test: "TestEntryFromBeforeRestartAnswersNoCaller",
@@ -1064,8 +1064,8 @@ var driverBugs = []driverBug{
 	{
 		name: "a replica compacts what a follower needs",
 		file: "raftdv/replica/loop.go",
-		old:  "r.node.Compactable(index - kept)",
-		new:  "index - kept",
+		old:  "r.node.Compactable(s.index() - kept)",
+		new:  "s.index() - kept",
 		test: "TestLeaderKeepsEntriesForFollowerThatIsBehind",
 	},
 }
