@@ -37,7 +37,9 @@ func writeSnapshot(ctx context.Context, disk Disk, meta *raftpb.SnapshotMetadata
 	s := snapshot{id: rand.Uint64() | 1, meta: meta, hasState: write != nil}
 	w := &snapshotFile{ctx: ctx, name: snapshotName(s.id)}
 	file, err := disk.Create(w.name)
-	w.file = file
+	if err == nil {
+		w.file = file
+	}
 	w.err = w.explain(err)
 
 	err = guard("the function of Save", func() error { return encodeSnapshot(w, meta, write) })
@@ -47,7 +49,7 @@ func writeSnapshot(ctx context.Context, disk Disk, meta *raftpb.SnapshotMetadata
 	if err == nil {
 		err = w.explain(disk.Sync())
 	}
-	if file != nil {
+	if w.file != nil {
 		file.Close()
 	}
 
