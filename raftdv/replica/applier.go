@@ -114,7 +114,10 @@ func (a *applier[R]) call(f func() error) {
 	if a.access.Acquire(a.ctx, exclusive) != nil {
 		return
 	}
-	defer a.access.Release(exclusive)
+	defer func() {
+		a.access.Release(exclusive)
+		a.backlog.reached.Trigger(a.backlog.applied.Load())
+	}()
 
 	returned := false
 	defer func() {

@@ -26,7 +26,7 @@ type backlog struct {
 	limit int64
 	added chan struct{} // signaled for the applier
 
-	// committed and applied are the indexes at its two ends, and reached is triggered with applied.
+	// committed and applied are the indexes at its two ends, and the applier triggers reached with applied.
 	committed atomic.Uint64
 	applied   atomic.Uint64
 	reached   wait.WaitTime
@@ -117,11 +117,10 @@ func (b *backlog) isReplaced() bool {
 // release records that entries of the given size no longer wait, and that the state is at the index applied.
 func (b *backlog) release(size int64, applied uint64) {
 	b.mu.Lock()
+	defer b.mu.Unlock()
+
 	b.grow(-size)
 	b.applied.Store(applied)
-	b.mu.Unlock()
-
-	b.reached.Trigger(applied)
 }
 
 // grow changes bytes. The caller must hold mu.

@@ -16,10 +16,12 @@ const (
 	keptShare = 4
 	// campaignDelay lets raft learn that the changes of members in the log have been replayed.
 	campaignDelay = 10 * time.Millisecond
+	// maxHandoff limits how long a leader's loop waits for a quick state machine.
+	maxHandoff = time.Millisecond
 )
 
-// run is the loop, which stores raft's Readys and passes their committed entries to the applier. It never waits for
-// the state machine. It returns when the replica has stopped, or with the error that must stop it.
+// run is the loop, which stores raft's Readys and passes their committed entries to the applier. It returns when the
+// replica has stopped, or with the error that must stop it.
 func (r *Replica[R]) run() error {
 	var replayed bool
 	var campaign <-chan time.Time
@@ -66,7 +68,7 @@ func (r *Replica[R]) handle(rd *raft.Ready) error {
 	r.leaders.observe(rd)
 
 	early := appliesBeforeWrite(rd)
-	r.backlog.add(rd.CommittedEntries[:early], r.conf.Load())
+	r.handOff(rd.CommittedEntries[:early])
 
 	if err := r.storage.save(rd); err != nil {
 		return err
@@ -128,7 +130,7 @@ func (r *Replica[R]) pass(entries []*raftpb.Entry) error {
 	for {
 		i := slices.IndexFunc(entries, isChange)
 		if i < 0 {
-			r.backlog.add(entries, r.conf.Load())
+			r.handOff(entries)
 			return nil
 		}
 
@@ -138,6 +140,24 @@ func (r *Replica[R]) pass(entries []*raftpb.Entry) error {
 		}
 		r.backlog.add(entries[i:i+1], r.conf.Load())
 		entries = entries[i+1:]
+	}
+}
+
+// handOff passes entries without a change of members to the applier. A leader whose state machine is idle and quick
+// waits for it, because the Node's group commit expects the callers to be released before Advance.
+func (r *Replica[R]) handOff(entries []*raftpb.Entry) {
+	if len(entries) == 0 {
+		return
+	}
+	idle := r.backlog.bytes.Load() == 0
+	quick := r.applier.durable == nil && time.Duration(r.admission.cost.Load()*int64(len(entries))) < maxHandoff
+
+	r.backlog.add(entries, r.conf.Load())
+	if idle && quick && r.Leader() == r.cfg.ID {
+		select {
+		case <-r.backlog.reached.Wait(entries[len(entries)-1].GetIndex()):
+		case <-time.After(maxHandoff):
+		}
 	}
 }
 
