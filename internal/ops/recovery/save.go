@@ -46,7 +46,17 @@ func Save(ctx context.Context, dir Directory, path string, progress Progress) (*
 		return nil, etcdhook.ErrNotPatched
 	}
 
-	// A member that starts now waits for this lock before it touches its database or its WAL.
+	dirLock, err := dir.lock(syscall.LOCK_SH)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, cmp.Or(checkComplete(dir), err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer dirLock.Close()
+
+	// A member that starts now waits for this lock before it touches its database or its WAL. A restore would not
+	// notice that member, so the first lock keeps it out.
 	lock, err := lockDatabase(dir.database())
 	if err != nil {
 		return nil, err
@@ -57,13 +67,6 @@ func Save(ctx context.Context, dir Directory, path string, progress Progress) (*
 	if err != nil {
 		return nil, err
 	}
-
-	// A restore would not notice such a member, which would then go on with the replaced database.
-	dirLock, err := dir.lock(syscall.LOCK_SH)
-	if err != nil {
-		return nil, err
-	}
-	defer dirLock.Close()
 
 	if isWithin(path, dir.member()) || isWithin(path, dir.wal()) {
 		return nil, fmt.Errorf("%w: %s is among the member's own files: name a file elsewhere", backupfile.ErrInvalidPath, path)
