@@ -23,7 +23,7 @@ const (
 	exclusive = math.MaxInt32
 )
 
-// An applier calls the state machine of a replica, on a goroutine of its own, so that raft never waits for it.
+// An applier calls the state machine of a replica, on a goroutine of its own, so that a slow one cannot hold up raft.
 type applier[R any] struct {
 	*Replica[R]
 	machine StateMachine[R]

@@ -31,7 +31,7 @@ func benchmarkLargeState(b *testing.B, megabytes int) {
 	q := c.open(1)
 	put := func(size int) {
 		if _, err := q.Put(b.Context(), make([]byte, size)); err != nil {
-			b.Error(err)
+			b.Errorf("put %d bytes: %v", size, err)
 		}
 	}
 

@@ -35,8 +35,8 @@ func (s *store) open() error {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
-	// bbolt waits for the transaction of Save whenever it outgrows its mapping.
-	db, err := bolt.Open(filepath.Join(s.dir, "queue.db"), 0o600, &bolt.Options{Timeout: time.Second, InitialMmapSize: 1 << 30})
+	// The mapping is large, because commands wait for the transaction of Save whenever bbolt outgrows it.
+	db, err := bolt.Open(filepath.Join(s.dir, "queue.db"), 0o600, &bolt.Options{Timeout: time.Second, InitialMmapSize: 64 << 30})
 	s.db = cmp.Or(db, s.db)
 	return err
 }
