@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -79,7 +81,15 @@ func Restore(cfg Config, backup io.Reader, floor Floor) (clusterID uint64, err e
 // Import is like [Restore] for a state that the state machine's Restore can read, such as a snapshot from another raft
 // library. It cannot check that state, which [Open] passes to the state machine.
 func Import(cfg Config, state io.Reader, floor Floor) (clusterID uint64, err error) {
-	if clusterID, err = foundWith(cfg, state, floor); err != nil {
+	buffered := bufio.NewReader(state)
+	head, err := buffered.Peek(2 * len(snapshotMagic)) // The magic follows the shorter header of a record.
+	switch {
+	case bytes.Contains(head, []byte(snapshotMagic)):
+		err = errors.New("this is a file of Backup: pass it to Restore")
+	case err == nil || errors.Is(err, io.EOF):
+		clusterID, err = foundWith(cfg, buffered, floor)
+	}
+	if err != nil {
 		return 0, fmt.Errorf("replica: import into %s: %w", cfg.Dir, err)
 	}
 	return clusterID, nil

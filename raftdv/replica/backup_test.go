@@ -116,6 +116,8 @@ func TestRestoreRefusesDamagedBackupAndUsedDirectory(t *testing.T) {
 		wantError(c.T, err, errBroken, false)
 		_, err = Restore(c.config(1), bytes.NewReader(backup), Floor{})
 		wantRefusal(c.T, err, "has been used")
+		_, err = Import(c.config(7), bytes.NewReader(backup), Floor{})
+		wantRefusal(c.T, err, "pass it to Restore")
 
 		c.startFounded(func(cfg Config) (uint64, error) { return Restore(cfg, bytes.NewReader(backup), Floor{}) })
 	})

@@ -90,10 +90,10 @@
 // If the log cannot be written, the replica stops, and [Replica.Err] wraps the system's error. Nothing is lost: make
 // room, and open the replica again. A snapshot of its own that fails is logged, and tried again after a delay that
 // doubles from 1s to a minute. The directory needs room for the log and three snapshots, and for any older ones that
-// a slow Backup still reads. A DurableMachine has them only while its state is copied.
+// a slow Backup still reads. With a DurableMachine, a snapshot holds only a position, except while the state is copied.
 //
 // A directory switches to a DurableMachine when it is opened with an empty one, and cannot switch back. The two then
-// belong together, so copy or delete both at once.
+// belong together, so copy or delete both at once. The log can rebuild the machine only until it is first compacted.
 //
 // # Backups
 //

@@ -149,6 +149,9 @@ func (s *storage) checkPosition(p position) error {
 	switch {
 	case s.isRecovered(p):
 		return errors.New("Recover was interrupted: call it again")
+	case !isEmpty && s.log.label.Machine == 0:
+		return errors.New("the state machine belongs to another directory or cluster, and this directory has had none: " +
+			"open the two that belong together, or give a new or restored directory an empty state machine")
 	case !isEmpty && p != s.positionAt(p.term, p.index):
 		return fmt.Errorf(mismatch, "it belongs to another directory or cluster")
 	case p.index < s.current.index() && s.current.hasState:

@@ -169,7 +169,7 @@ func (r *Replica[R]) explainTimeout(err error) error {
 	}
 	if last, _ := r.storage.LastIndex(); last == 0 {
 		return fmt.Errorf("%w: this member has no log yet: "+
-			"add it to a cluster with the same ClusterID, or begin a new one with Create", err)
+			"add it to a cluster with the same ClusterID, or empty its directory and begin a new one with Create", err)
 	}
 	return fmt.Errorf("%w: this member knows of no leader: check that it reaches a majority of the voters", err)
 }

@@ -107,8 +107,8 @@ func (s *storage) load(cfg *Config) (err error) {
 // checkCluster returns an error if the directory belongs to another cluster than that of cfg.
 func (s *storage) checkCluster(cfg *Config) error {
 	if stored := s.log.state.Cluster; stored != cfg.Network.ClusterID {
-		return fmt.Errorf("%s belongs to cluster %d, not to cluster %d: correct Network.ClusterID, which Recover changes",
-			cfg.Dir, stored, cfg.Network.ClusterID)
+		return fmt.Errorf("%s belongs to cluster %d, not to cluster %d: correct Network.ClusterID, "+
+			"which Restore, Import and Recover change", cfg.Dir, stored, cfg.Network.ClusterID)
 	}
 	return nil
 }
