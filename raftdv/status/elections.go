@@ -137,8 +137,8 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 	switch e.Kind {
 	case election.EventSuspected.String():
 		if e.Reason == election.ReasonLost {
-			return fmt.Sprintf("%s has stopped leading or campaigning in term %d (detected after %.1f ms)",
-				who, e.Term, e.Duration)
+			return fmt.Sprintf("%s %s in term %d (detected after %.1f ms)",
+				who, election.Explain(election.EventSuspected, e.Reason), e.Term, e.Duration)
 		}
 		return fmt.Sprintf("%s is suspected in term %d%s (detected after %.1f ms)",
 			who, e.Term, why(election.EventSuspected), e.Duration)

@@ -50,7 +50,7 @@ var explanations = map[EventKind]map[string]string{
 		ReasonStalled:  "it responds, but its raft makes no progress",
 		ReasonNobody:   "no leader was known",
 		ReasonCampaign: "its campaign cannot succeed",
-		ReasonLost:     "it is this member, which no longer leads or campaigns",
+		ReasonLost:     "has stopped leading or campaigning",
 		ReasonRemoved:  "it is not a member of the cluster",
 		ReasonDenied:   "it reported that it no longer leads or campaigns",
 	},
