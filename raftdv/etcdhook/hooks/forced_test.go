@@ -88,7 +88,7 @@ func TestForcedClusterKeepsOnlyWritesThatLeaderCanHaveOffered(t *testing.T) {
 
 		fields := logs.All()[0].ContextMap()
 		kept := fields["writes-kept-after-commit-index"]
-		if fields["last-term"] != c.wantTerm || fields["last-index"] != want || kept != int64(c.wantKept) {
+		if fields["last-term"] != c.wantTerm || fields["last-index"] != want || kept != uint64(c.wantKept) {
 			t.Errorf("%s: logged %v, want term %d, index %d and %d writes", name, fields, c.wantTerm, want, c.wantKept)
 		}
 	}
