@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/ops/survey"
 )
 
 // awaitReason waits until a member explains the leader with the given words.
@@ -89,7 +90,18 @@ func TestLeaderStaysWhileAVoterWouldLoseWrites(t *testing.T) {
 		followers[i].Stop()
 		c.check(followers[i].Restart(c.ctx))
 	}
-	c.awaitReason(leader, followers[0].Name+" runs an earlier version, or has fast elections, retry")
+	c.awaitReason(leader, "until "+followers[0].Name+" takes part")
+
+	// Only the follower's own state shows the cause.
+	c.await("the cause to be named", func(ctx context.Context) bool {
+		evidence := survey.Evidence{Time: time.Now()}
+		for _, m := range c.Members() {
+			states, err := m.States(ctx)
+			evidence.Answers = append(evidence.Answers, survey.Answer{States: states, Err: err})
+		}
+		reason := survey.Assess(evidence).LeaderReason
+		return strings.Contains(reason, followers[0].Name+" runs an earlier version, or has fast elections, retry")
+	})
 	if n := c.countInLog(leader, "better placed"); n > 0 {
 		t.Errorf("the leader has begun %d transfers", n)
 	}
