@@ -68,7 +68,7 @@ func TestRaftGroupCommitsEntriesOverEveryTransport(t *testing.T) {
 		}
 		want := map[string]any{
 			"port": port, "members": 3, "scheme": "http", "size": defaultSize, "in_flight": 1, "repeats": r.Setting["repeats"],
-			"disk": "none", "rtt": "0s", "clients": "leader", "rate": 0,
+			"disk": "none", "rtt": "0s", "clients": "leader", "rate": 0, "bbolt": false,
 		}
 		if diff := cmp.Diff(want, r.Setting); diff != "" {
 			t.Errorf("%s: the setting differs (-want +got):\n%s", port, diff)
@@ -224,8 +224,15 @@ func TestRaftConfigListsAllErrors(t *testing.T) {
 }
 
 func TestEveryRowIsOneValidCell(t *testing.T) {
-	cfg := shortRaft(t)
 	for _, row := range RaftRows {
+		cfg := shortRaft(t)
+		if got := slices.Contains(cfg.AllRows(), row.Name); got == row.bolt {
+			t.Errorf("%s is among all rows for %v: %v", row.Name, cfg.Systems, got)
+		}
+		if row.bolt {
+			cfg.Systems = []string{"replica"}
+			cfg.Peers = []string{"hashicorp"}
+		}
 		cfg.Rows = []string{row.Name}
 		cells := cfg.raftCells()
 		if len(cells) != 1 {

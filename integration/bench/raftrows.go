@@ -62,6 +62,17 @@ func RaftRowNames() (names []string) {
 	return names
 }
 
+// AllRows returns the names of all rows, except for one with bbolt if no system or no peer can have that state.
+func (c *RaftConfig) AllRows() (names []string) {
+	for _, row := range RaftRows {
+		cell := raftCell{RaftSetting: RaftSetting{Disk: DiskReal, Bolt: row.bolt}}
+		if !row.bolt || (len(cell.usable(c.Systems)) > 0 && len(cell.usable(c.Peers)) > 0) {
+			names = append(names, row.Name)
+		}
+	}
+	return names
+}
+
 // applyTo returns cfg with the row's settings.
 func (r RaftRow) applyTo(cfg RaftConfig) *RaftConfig {
 	cfg.RaftSetting = RaftSetting{Disk: r.disk, RTT: r.rtt, Clients: cmp.Or(r.clients, AtLeader), Rate: r.rate, Bolt: r.bolt}

@@ -106,9 +106,6 @@ func completeRaftConfig(f *pflag.FlagSet, cfg *bench.RaftConfig) error {
 }
 
 func applyRowDefaults(f *pflag.FlagSet, cfg *bench.RaftConfig) {
-	if slices.Equal(cfg.Rows, []string{allRaftRows}) {
-		cfg.Rows = bench.RaftRowNames()
-	}
 	if !f.Changed("systems") {
 		cfg.Systems = slices.DeleteFunc(bench.RaftSystems(), func(name string) bool { return name == bench.RaftPort })
 	}
@@ -120,5 +117,8 @@ func applyRowDefaults(f *pflag.FlagSet, cfg *bench.RaftConfig) {
 	}
 	if !f.Changed("members") {
 		cfg.Members = []int{3}
+	}
+	if slices.Equal(cfg.Rows, []string{allRaftRows}) {
+		cfg.Rows = cfg.AllRows()
 	}
 }
