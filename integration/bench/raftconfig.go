@@ -159,7 +159,9 @@ func (c raftCell) usable(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		s, _ := findRaftSystem(name)
 		lacksState := c.Bolt && !s.appliesBatches
-		return lacksState || (s.leaderOnly && c.Clients == AtFollower) || (s.durableOnly && c.Disk == DiskNone)
+		needsLeader := s.leaderOnly && c.Clients == AtFollower
+		needsDisk := s.durableOnly && c.Disk == DiskNone
+		return lacksState || needsLeader || needsDisk
 	})
 }
 
