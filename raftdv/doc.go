@@ -139,7 +139,7 @@
 //     with plain raft on rafthttp.
 //   - Config.Audit enables the audit, which detects Byzantine members. Only etcd-dv can refuse unsigned
 //     entries, drop forwarded proposals that would crash members, and compare the members' data. See
-//     docs/operators/backup.md.
+//     docs/operators/audit.md and backup.md.
 //   - When the leader's uncommitted entries reach MaxUncommittedEntriesSize, proposals made at a follower can
 //     be lost without an error, as with plain raft.
 //   - If a follower's proposal is lost on its way to the leader, the leader keeps that follower's proposals in

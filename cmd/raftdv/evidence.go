@@ -39,7 +39,7 @@ or those found in the given directories (such as a member's data directory), and
 no running cluster.
 
 This command does not check who signed the evidence; use "raftdv evidence verify" for
-that. See docs/operators/backup.md for how to respond to an exposed member. The exit code reports
+that. See docs/operators/audit.md for how to respond to an exposed member. The exit code reports
 only whether everything could be read, so alert on the metrics raftdv_audit_exposed and
 raftdv_audit_conflicts_total.`,
 		Args: cobra.ArbitraryArgs,

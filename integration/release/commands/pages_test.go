@@ -31,6 +31,7 @@ var pages = []string{
 	"docs/operators/maintenance.md",
 	"docs/research/attacks.md",
 	"docs/operators/backup.md",
+	"docs/operators/audit.md",
 	"docs/operators/recovery.md",
 	"docs/operators/network.md",
 	"docs/operators/ordered-delivery.md",
