@@ -8,7 +8,7 @@ import (
 )
 
 func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
-	page, err := os.ReadFile("../../docs/limits.md")
+	page, err := os.ReadFile("../../docs/differences.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,14 +21,14 @@ func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
 			want += " `" + o.def + "` |"
 		}
 		if !slices.Contains(tuning, o.name) && !strings.Contains(string(page), want) {
-			t.Errorf("docs/limits.md lacks %q", want)
+			t.Errorf("docs/differences.md lacks %q", want)
 		}
 	}
 
 	for _, f := range knownFeatures {
 		want := "| `--dv-disable=" + string(f) + "` | on |"
 		if !strings.Contains(string(page), want) {
-			t.Errorf("docs/limits.md lacks %q", want)
+			t.Errorf("docs/differences.md lacks %q", want)
 		}
 	}
 }

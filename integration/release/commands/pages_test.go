@@ -47,6 +47,7 @@ var pages = []string{
 	"docs/research/elections.md",
 	"docs/research/coordination.md",
 	"docs/contributing/invariants.md",
+	"docs/differences.md",
 	"docs/limits.md",
 	"docs/operators/runbook.md",
 	"docs/operators/messages.md",
