@@ -41,7 +41,7 @@ func TestStartWarnsOfTLSThatTrustsTheSystemRoots(t *testing.T) {
 	})
 }
 
-// The steps are those of the changelog. GetConfigForClient gives a member the TLS that is now refused.
+// The steps are those of docs/library/upgrading.md. GetConfigForClient gives a member the TLS that is now refused.
 func TestClusterBeginsToAuthenticateClientsOneMemberAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mutual := mutualTLS()

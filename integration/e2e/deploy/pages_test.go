@@ -12,7 +12,6 @@ import (
 
 // These files contain the instructions that the tests follow.
 const (
-	changelog       = "CHANGELOG.md"
 	installPage     = "docs/operators/install.md"
 	kubernetesPage  = "docs/operators/kubernetes.md"
 	maintenancePage = "docs/operators/maintenance.md"
@@ -20,6 +19,7 @@ const (
 	networkPage     = "docs/operators/network.md"
 	sidecarPage     = "docs/operators/sidecar.md"
 	switchingPage   = "docs/operators/switching.md"
+	upgradingPage   = "docs/operators/upgrading.md"
 )
 
 // read returns the text of a file of the repository.

@@ -80,7 +80,7 @@ func TestUnitUpgradesFromCopiedCredentials(t *testing.T) {
 	h.Run(t, "systemctl stop etcd-dv")
 	addDropIn(t, h, "override", "[Service]\n")
 	for _, command := range []string{"sudo useradd", "sudo chgrp", "sudo chmod", "sudo sed"} {
-		h.Run(t, documented(t, changelog, command))
+		h.Run(t, documented(t, upgradingPage, command))
 	}
 	h.Run(t, "systemctl start etcd-dv")
 

@@ -51,6 +51,7 @@ var pages = []string{
 	"docs/limits.md",
 	"docs/operators/runbook.md",
 	"docs/operators/messages.md",
+	"docs/operators/upgrading.md",
 	"docs/library/README.md",
 	"docs/tutorials/partitions.md",
 	"docs/contributing/etcd-bugs.md",
