@@ -7,10 +7,19 @@ import (
 )
 
 // The alarm must fire at the current deadline and not at a superseded one, unless the deadline was
-// postponed twice within minPostponeInterval.
+// postponed more often than Postponements allows.
 func TestAlarmFollowsMovingDeadline(t *testing.T) {
 	const ms = time.Millisecond
 	type move struct{ at, due time.Duration }
+	// postponed moves a deadline of 20 ms by a millisecond n times at once, and then to 500 ms.
+	postponed := func(n int) (moves []move) {
+		for i := range n + 1 {
+			moves = append(moves, move{ms, time.Duration(20+i) * ms})
+		}
+		return append(moves, move{ms, 500 * ms})
+	}
+	burst := Postponements.Burst
+
 	for _, c := range []struct {
 		name  string
 		moves []move
@@ -20,11 +29,8 @@ func TestAlarmFollowsMovingDeadline(t *testing.T) {
 		{"deadline moved earlier", []move{{0, 200 * ms}, {10 * ms, 50 * ms}}, []time.Duration{50 * ms}},
 		{"deadline postponed", []move{{0, 20 * ms}, {10 * ms, 500 * ms}}, []time.Duration{500 * ms}},
 		{"twice", []move{{0, 20 * ms}, {10 * ms, 200 * ms}, {100 * ms, 500 * ms}}, []time.Duration{500 * ms}},
-		{
-			"deadline postponed twice in quick succession",
-			[]move{{0, 20 * ms}, {10 * ms, 30 * ms}, {12 * ms, 500 * ms}},
-			[]time.Duration{30 * ms, 500 * ms},
-		},
+		{"a burst of postponements", postponed(burst - 1), []time.Duration{500 * ms}},
+		{"too many postponements", postponed(burst), []time.Duration{time.Duration(20+burst) * ms, 500 * ms}},
 		{"deadline postponed and moved back", []move{{0, 20 * ms}, {10 * ms, 500 * ms}, {11 * ms, 40 * ms}}, []time.Duration{40 * ms}},
 		{"deadline in the past", []move{{0, 20 * ms}, {10 * ms, 5 * ms}}, []time.Duration{10 * ms}},
 	} {

@@ -5,14 +5,17 @@ import (
 	"math"
 	"sync/atomic"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/tokenbucket"
 )
 
-// minPostponeInterval limits how often an Alarm is moved to a later time.
+// Postponements limits how often a timer is moved to a later time.
 //
-// On an idle member most deadlines are postponed before they expire, for example by a peer's next
+// On an idle member most deadlines are postponed before they expire, for example by the answer to a
 // heartbeat. Postponing the timer too avoids needless wake-ups, which dominate the cost of an idle
-// member. Without the limit, a loaded member would reset the timer for every message.
-const minPostponeInterval = 5 * time.Millisecond
+// member. Without the limit, a loaded member would reset the timer for every message. The burst covers
+// the messages of one heartbeat or write, which take much less than the interval.
+var Postponements = tokenbucket.Limit{Interval: 5 * time.Millisecond, Burst: 12}
 
 // Alarm is a timer for the deadline of a state machine, which may change with every input. The
 // caller must hold the state machine's lock when calling any method, but not when receiving from C.
@@ -21,8 +24,8 @@ type Alarm struct {
 	C         <-chan time.Time
 	begin     time.Time // start of the state machine's clock
 	timer     *time.Timer
-	at        time.Duration // when the timer fires
-	postponed time.Duration // when the timer was last moved to a later time
+	at        time.Duration     // when the timer fires
+	postponed tokenbucket.State // see Postponements
 }
 
 // NewAlarm returns an Alarm that fires immediately, for a clock that started at begin.
@@ -35,12 +38,12 @@ func NewAlarm(begin time.Time) *Alarm {
 // Set is never woken late. The value of now may be slightly out of date.
 func (a *Alarm) Set(due, now time.Duration) {
 	// If the timer has fired, the caller is about to wake up and call Set again.
-	canPostpone := a.at > now && now-a.postponed >= minPostponeInterval
+	canPostpone := a.at > now && now >= Postponements.Next(a.postponed)
 	switch {
 	case due < a.at:
 	// An earlier deadline always moves the timer.
 	case due > a.at && canPostpone:
-		a.postponed = now
+		a.postponed = Postponements.Take(a.postponed, now)
 	default:
 		return
 	}
