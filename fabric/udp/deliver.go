@@ -3,7 +3,6 @@ package udp
 import (
 	"encoding/binary"
 	"fmt"
-	"sync/atomic"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -16,8 +15,6 @@ const deliverBatch = 64
 type deliverer struct {
 	ev     events
 	frames []fabric.Frame
-	// callStart is when the running handler call began, or 0 if no call is running.
-	callStart atomic.Int64
 }
 
 func newDeliverer() *deliverer {

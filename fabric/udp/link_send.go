@@ -48,6 +48,7 @@ func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 	}
 
 	rec := sentPacket{at: now}
+	answers := l.rcvd.pending > 0
 	w := l.appendControl(now, b[:headerLen], &rec)
 	if end := minDatagram - tagLen; l.phase == phaseProbing && rec.inFlight && len(w) < end {
 		// Pad the probe so that the link comes up only if the path carries minDatagram bytes.
@@ -58,7 +59,7 @@ func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 	if budget > 0 {
 		w = l.appendContent(now, w, size-tagLen, min(size, budget)-tagLen, &rec)
 		if rec.hasRow {
-			w = l.onRowSent(now, w, &rec)
+			w = l.onRowSent(now, w, &rec, answers)
 		}
 	}
 
@@ -113,8 +114,9 @@ func (l *link) queuedBytes() uint64 {
 // appendControl appends the chunks that are exempt from congestion control.
 func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 	acks := l.rcvd.pending > 0
-	if acks {
+	if acks || l.rcvd.hasNewRow {
 		w = l.rcvd.appendAck(w, now)
+		l.rowAcks.uncover()
 	}
 
 	if l.sendClose {
@@ -247,8 +249,8 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 }
 
 // shouldRequestAck reports whether a packet of the given size should request an immediate
-// acknowledgement. Probes always do. So do keep-alives, because a delay would wake two idle members
-// again. Other packets do so only while at least half of the congestion window is in flight, and then
+// acknowledgement. Probes always do. So do keep-alives and overdue rows, because a delay would wake
+// two idle members again. Other packets do so only while at least half of the congestion window is in flight, and then
 // once for each third of a window sent. Without a request, the peer sends the acknowledgement with its
 // next packet or after ackDelay.
 //
@@ -257,7 +259,8 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 func (l *link) shouldRequestAck(now int64, size int) bool {
 	l.bytesSinceAckNow += uint64(size)
 	w := l.window()
-	isProbe := l.phase != phaseUp || l.ptoProbes > 0 || l.keepAliveDueSoon(now)
+	isProbe := l.phase != phaseUp || l.ptoProbes > 0 || l.keepAliveDueSoon(now) || l.rowAcks.overdue
+	l.rowAcks.overdue = false
 	windowFilling := l.bytesSinceAckNow >= w/3 && l.cc.inFlight+uint64(size) >= w/2
 	if !isProbe && !windowFilling {
 		return false

@@ -32,6 +32,9 @@ type reader struct {
 	misses      int // consecutive polling attempts that found nothing
 	spinBackoff int // remaining receives without polling
 	nonce       aead.Nonce
+
+	callStart atomic.Int64 // when the running handler call began, or 0 if no call is running
+	checkAt   atomic.Int64 // when the pump must check that call, or farFuture
 }
 
 // An inboundPacket is a received datagram that the reader is processing.
@@ -43,7 +46,9 @@ type inboundPacket struct {
 }
 
 func newReader(p *Port) *reader {
-	return &reader{port: p, in: p.socket.newReceiver(), buf: make([]byte, 1<<16), d: newDeliverer()}
+	r := &reader{port: p, in: p.socket.newReceiver(), buf: make([]byte, 1<<16), d: newDeliverer()}
+	r.checkAt.Store(farFuture)
+	return r
 }
 
 func (r *reader) run() {
@@ -163,14 +168,13 @@ func (r *reader) handle(pe *peer, list []inboundPacket, from netip.AddrPort) {
 	}
 
 	// The handler runs on this goroutine. If it blocks, the pump starts another reader.
-	d.callStart.Store(now)
-	r.port.pump.watch(now, d.ev.rowOnly())
+	r.port.pump.watch(r, now, d.ev.rowOnly())
 	if deliver {
 		d.deliverAll(pe)
 	} else {
 		pe.resolve(d.ev.resolved)
 	}
-	d.callStart.Store(0)
+	r.port.pump.unwatch(r, now)
 }
 
 // selectKeys sets the decryption key of each packet in list, or sets it to nil if the packet can be

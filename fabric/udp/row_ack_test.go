@@ -198,6 +198,74 @@ func TestStateUpdatesAreAckedTogetherWithFrames(t *testing.T) {
 	}
 }
 
+// respond makes a answer a frame of b with a row, which is dropped if lose is set. It returns the time of that row.
+func respond(s *sim, a, b *simNode, lose bool) int64 {
+	b.send(fabric.LaneControl, 100, 0)
+	b.step()
+	s.run(s.now + ms)
+
+	a.out.dead = lose
+	promptRow(a)
+	sent := s.now
+	s.run(sent + ms)
+	a.out.dead = false
+	return sent
+}
+
+// busyPair returns links on which a has just answered frames too often for its rows to count as slow.
+func busyPair(t *testing.T, delay time.Duration) (s *sim, a, b *simNode) {
+	s, a, b = upPair(t, simFaults{delay: delay}, nil)
+	for range 2*rowAckEvery + 3 {
+		respond(s, a, b, false)
+		s.run(s.now + 10*ms)
+	}
+	return s, a, b
+}
+
+func TestNothingFollowsTheLastResponseOfAnExchange(t *testing.T) {
+	s, a, b := busyPair(t, 100*time.Microsecond)
+	for a.l.rowAcks.deadline == farFuture {
+		respond(s, a, b, false) // The last row has requested an ack.
+	}
+
+	before := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
+	s.run(s.now + 100*ms)
+	if n := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent - before; n != 0 || b.rowSeen != a.rows {
+		t.Errorf("%d datagrams followed the response, and the peer has row %d of %d", n, b.rowSeen, a.rows)
+	}
+}
+
+// The peer's probe takes the place of the row's timer. Whatever follows a lost response, and on any path, it must
+// arrive as soon as with that timer.
+func TestLostResponseIsRecoveredInTime(t *testing.T) {
+	for name, disturb := range map[string]func(a, b *simNode){
+		"nothing":       func(_, _ *simNode) {},
+		"another frame": func(_, b *simNode) { b.send(fabric.LaneControl, 100, 0); b.step() },
+		"an ack of a row": func(a, b *simNode) {
+			b.l.rowAcks.sentAt, b.l.rowAcks.sinceRequest = b.s.now, 0 // The row requests no ack.
+			promptRow(b)
+			a.s.run(a.s.now + ms)
+			a.send(fabric.LaneControl, 100, 0)
+			a.step()
+		},
+	} {
+		for _, delay := range []time.Duration{100 * time.Microsecond, 400 * time.Microsecond, 20 * time.Millisecond} {
+			for after := ms; after < 25*ms; after += 2 * ms {
+				s, a, b := busyPair(t, delay)
+				lost := respond(s, a, b, true)
+				s.run(lost + after)
+				disturb(a, b)
+
+				// A row that has requested an ack waits for the probe timeout.
+				s.run(lost + max(int64(maxCoveringPTO), a.l.rtt.pto()) + int64(delay) + ms)
+				if b.rowSeen != a.rows {
+					t.Errorf("delay %v, %s after %v: the response has not arrived", delay, name, time.Duration(after))
+				}
+			}
+		}
+	}
+}
+
 // While WithholdRow suspends sending rows to a peer, none may be retransmitted. The retransmission
 // timer must not stay expired either, because that would cause a busy loop.
 func TestStateUpdateIsNotRetransmittedWhileSendingIsSuspended(t *testing.T) {

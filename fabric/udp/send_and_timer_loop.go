@@ -7,6 +7,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/base/timing"
+	"github.com/raftdv/dv/internal/base/tokenbucket"
 )
 
 // pumpRounds is the number of batches that the pump transmits to one peer before it serves the next
@@ -23,17 +25,14 @@ type pump struct {
 	port  *Port
 	wake  chan struct{}
 	timer *time.Timer
-	// at is the time that the timer is set for. fixed is the earliest deadline that belongs to no
-	// peer (see arm). postponed is when the timer was last moved to a later time. Writers of all
-	// three must hold armMu.
+	// at is the time that the timer is set for. fixed is the earliest deadline that cannot be canceled
+	// (see arm). postponed is the tokenbucket.State of timing.Postponements. Writers of all three must
+	// hold armMu.
 	at               atomic.Int64
 	armMu            sync.Mutex
 	fixed            atomic.Int64
 	postponed        atomic.Int64
 	testHookPostpone func() // called in the middle of postpone
-	// watching records whether the timer is set to check for a reader goroutine that is blocked in
-	// the handler. It holds watchNone, watchRow or watchCall.
-	watching atomic.Int32
 
 	mu   sync.Mutex
 	list []*peer // peers with data to send; guarded by mu
@@ -84,24 +83,28 @@ func (p *pump) set(t int64) {
 	}
 }
 
-// minPostponeInterval limits how often the timer is moved to a later time. Moving the timer saves
-// CPU time on an idle member, where most deadlines are cancelled by an acknowledgement and the
-// timer would otherwise fire for nothing. Without a limit, a busy member would reset the timer for
-// every packet.
-const minPostponeInterval = 5 * time.Millisecond
-
 // setDeadline records t as the deadline of pe and adjusts the timer. pe.mu must be held.
 func (p *pump) setDeadline(pe *peer, t, now int64) {
-	// Store the deadline before reading p.at. postpone relies on this order.
 	pe.deadline.Store(t)
+	p.follow(t, now)
+}
+
+// follow adjusts the timer after one of the deadlines that earliest reads has changed to t. The
+// caller must have stored the deadline already, because postpone and tick rely on that order. now may
+// be out of date.
+func (p *pump) follow(t, now int64) {
 	switch at := p.at.Load(); {
 	case t < at:
 		p.armMu.Lock()
 		p.set(t)
 		p.armMu.Unlock()
-	case at > now && now-p.postponed.Load() >= int64(minPostponeInterval) && p.earliest() > at:
+	case at > now && p.mayPostpone(now) && p.earliest() > at:
 		p.postpone(now)
 	}
+}
+
+func (p *pump) mayPostpone(now int64) bool {
+	return time.Duration(now) >= timing.Postponements.Next(tokenbucket.State(p.postponed.Load()))
 }
 
 // postpone moves the timer to the earliest remaining deadline.
@@ -114,9 +117,9 @@ func (p *pump) postpone(now int64) {
 	if at <= now || t <= at {
 		return // The timer has fired or is already correct.
 	}
-	p.postponed.Store(now)
+	p.postponed.Store(int64(timing.Postponements.Take(tokenbucket.State(p.postponed.Load()), time.Duration(now))))
 
-	// Store the new time before rereading the deadlines. A concurrent setDeadline then either sees
+	// Store the new time before rereading the deadlines. A concurrent follow then either sees
 	// the new time or has its deadline seen below.
 	p.at.Store(t)
 	if p.testHookPostpone != nil {
@@ -124,12 +127,12 @@ func (p *pump) postpone(now int64) {
 	}
 	t = min(t, p.earliest())
 	p.at.Store(t)
-	p.timer.Reset(time.Duration(max(t-now, 0)))
+	p.timer.Reset(time.Duration(max(t-p.port.now(), 0)))
 }
 
 // earliest returns the earliest of all deadlines.
 func (p *pump) earliest() int64 {
-	t := p.fixed.Load()
+	t := min(p.fixed.Load(), p.port.reader.Load().checkAt.Load())
 	for _, pe := range p.port.peers.Load().list {
 		t = min(t, pe.deadline.Load())
 	}
@@ -138,37 +141,36 @@ func (p *pump) earliest() int64 {
 
 // These factors set how soon the timer checks whether the reader goroutine is blocked in a handler
 // call. The check runs callWatchFactor times stuckAfter after a call begins, or rowWatchFactor
-// times stuckAfter if the call only delivers a peer's row. The factors are large because each check
-// costs a goroutine wake-up and handler calls are frequent. The port also makes the check, without
+// times stuckAfter if the call only delivers a peer's row. The factors are large because a busy port
+// cannot cancel each check, which then costs a goroutine wake-up. The port also makes the check, without
 // a wake-up, whenever it sends (see pollReader).
 const (
 	callWatchFactor = 4
 	rowWatchFactor  = 20
 )
 
-// watch schedules a check of whether the handler call that begins now has blocked. row is true if
+// watch schedules a check of whether the handler call that r begins now has blocked. row is true if
 // the call only delivers a peer's row.
-func (p *pump) watch(now int64, row bool) {
-	how := watchCall
+func (p *pump) watch(r *reader, now int64, row bool) {
 	patience := int64(callWatchFactor)
 	if row {
-		how = watchRow
 		patience = rowWatchFactor
 	}
 
-	// A check that is already scheduled, and is at least as urgent, covers this call too.
-	if p.watching.Load() < how {
-		p.watching.Store(how)
-		p.arm(now + patience*int64(p.port.cfg.stuckAfter))
+	t := now + patience*int64(p.port.cfg.stuckAfter)
+	r.callStart.Store(now)
+	r.checkAt.Store(t)
+	if t < p.at.Load() {
+		p.follow(t, now)
 	}
 }
 
-// These values of pump.watching say when the timer next checks for a blocked handler call.
-const (
-	watchNone int32 = iota
-	watchRow        // check after rowWatchFactor times stuckAfter
-	watchCall       // check after callWatchFactor times stuckAfter
-)
+// unwatch cancels the check, because the call that began at the given time has returned.
+func (p *pump) unwatch(r *reader, began int64) {
+	r.callStart.Store(0)
+	r.checkAt.Store(farFuture)
+	p.follow(farFuture, began)
+}
 
 func (p *pump) run() {
 	defer p.timer.Stop()
@@ -236,7 +238,7 @@ func (p *pump) tick() {
 // longer than stuckAfter. It is cheap, so goroutines that are already running call it, which saves
 // a timer wake-up.
 func (p *pump) pollReader(now int64) {
-	since := p.port.reader.Load().d.callStart.Load()
+	since := p.port.reader.Load().callStart.Load()
 	if since != 0 && now-since >= int64(p.port.cfg.stuckAfter) {
 		p.arm(now)
 	}
@@ -245,19 +247,12 @@ func (p *pump) pollReader(now int64) {
 // checkReader replaces the reader if it is blocked in a handler call, and returns the time of the
 // next check.
 func (p *pump) checkReader() int64 {
-	if p.watching.Load() == watchNone {
-		return farFuture
-	}
-
-	d := p.port.reader.Load().d
-	after := int64(p.port.cfg.stuckAfter)
-	p.watching.Store(watchNone) // A handler call that begins after this point schedules its own check.
-	since := d.callStart.Load()
+	since := p.port.reader.Load().callStart.Load()
 	if since == 0 {
-		return farFuture
+		return farFuture // A handler call that begins after this point schedules its own check.
 	}
 
-	p.watching.Store(watchCall)
+	after := int64(p.port.cfg.stuckAfter)
 	if p.port.now()-since < after {
 		return since + after
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/timing"
 )
 
 // stoppedPump returns a port with n peers whose pump goroutine is not running.
@@ -21,6 +22,8 @@ func stoppedPump(t *testing.T, n int) (*Port, []*peer) {
 	}
 	port.peers.Store(set)
 	port.pump.init(port)
+	port.reader.Store(new(reader))
+	port.reader.Load().checkAt.Store(farFuture)
 	t.Cleanup(func() { port.pump.timer.Stop() })
 	return port, set.list
 }
@@ -40,9 +43,14 @@ func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 	check("first deadline", now+20*ms)
 	p.setDeadline(a, now+500*ms, now+ms)
 	check("deadline postponed", now+500*ms)
-	p.setDeadline(a, now+30*ms, now+2*ms)
+	for range timing.Postponements.Burst - 1 {
+		p.setDeadline(a, now+30*ms, now+2*ms)
+		p.setDeadline(a, now+500*ms, now+3*ms)
+		check("deadline postponed again soon after", now+500*ms)
+	}
+	p.setDeadline(a, now+30*ms, now+3*ms)
 	p.setDeadline(a, now+500*ms, now+3*ms)
-	check("deadline postponed again soon after", now+30*ms)
+	check("deadline postponed too often", now+30*ms)
 	p.setDeadline(b, now+60*ms, now+10*ms)
 	check("deadline of a second peer", now+60*ms) // The timer also moves past the cancelled 30ms deadline.
 	p.setDeadline(b, now+80*ms, now+20*ms)
@@ -52,6 +60,30 @@ func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 	check("another event is due", now+40*ms)
 	p.setDeadline(a, now+700*ms, now+41*ms)
 	check("the timer is already overdue", now+40*ms)
+}
+
+func TestCheckOfHandlerCallIsCanceledOnlyByItsEnd(t *testing.T) {
+	const ms = int64(time.Millisecond)
+	port, peers := stoppedPump(t, 1)
+	port.cfg.stuckAfter = defaultStuckAfter
+	p, r := &port.pump, port.reader.Load()
+	now := port.now() + 3600*1000*ms
+	check := func(what string, want int64) {
+		t.Helper()
+		if got := p.at.Load(); got != want {
+			t.Errorf("%s: the timer is set for %d ms, want %d ms", what, (got-now)/ms, (want-now)/ms)
+		}
+	}
+
+	for row, patience := range map[bool]int64{false: 20 * ms, true: 100 * ms} {
+		p.watch(r, now, row)
+		p.setDeadline(peers[0], now+500*ms, now)
+		check("during a call", now+patience)
+		p.unwatch(new(reader), now)
+		check("a retired reader has returned", now+patience)
+		p.unwatch(r, now)
+		check("after the call", now+500*ms)
+	}
 }
 
 func TestDeadlineSetWhileTimerIsBeingMovedIsNotMissed(t *testing.T) {
@@ -74,7 +106,7 @@ func TestConcurrentDeadlinesAreNeverMissed(t *testing.T) {
 	p := &port.pump
 	base := port.now() + int64(time.Hour)
 	for round := range int64(2000) {
-		now := base + round*int64(minPostponeInterval)
+		now := base + round*int64(timing.Postponements.Interval)
 		var wg sync.WaitGroup
 		for i, pe := range peers {
 			wg.Go(func() {
