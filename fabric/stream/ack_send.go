@@ -22,6 +22,7 @@ type acker struct {
 	threshold  [fabric.Lanes]lanePreface
 	armed      bool   // the timer will fire within ackDelay
 	last       int64  // when the last write began
+	updatedAt  int64  // when ready last changed
 	due        bool   // an ack needs to be written
 	echoNumber uint64 // number of the keep-alive to echo, or 0
 	writing    bool   // a goroutine is writing and continues while due is set
@@ -59,7 +60,7 @@ func (a *acker) open(o *preface) {
 }
 
 // update records the state to acknowledge. It writes an ack immediately if the sender may be close
-// to its limits, and otherwise after ackDelay.
+// to its limits, or if the connection has been quiet, and otherwise after ackDelay.
 func (a *acker) update(ready *ack) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -69,12 +70,17 @@ func (a *acker) update(ready *ack) {
 	}
 	a.ready = *ready
 
-	urgent := ready.rows-a.sent.rows >= rowAckEvery
+	// A lone frame would gain nothing from a delay, whose end wakes both members once more.
+	now := a.c.p.now()
+	lone := now-a.updatedAt > int64(quietAfter)
+	a.updatedAt = now
+
+	urgent := lone || ready.rows-a.sent.rows >= rowAckEvery
 	for l := range a.threshold {
-		now := &ready.lane[l]
+		got := &ready.lane[l]
 		sent := &a.sent.lane[l]
 		every := &a.threshold[l]
-		if now.bytes-sent.bytes >= every.window || now.next-sent.next >= every.frames {
+		if got.bytes-sent.bytes >= every.window || got.next-sent.next >= every.frames {
 			urgent = true
 		}
 	}

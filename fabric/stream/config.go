@@ -88,6 +88,8 @@ const (
 
 	// ackDelay is how long the receiver may delay an ack so that it covers more frames.
 	ackDelay = 20 * time.Millisecond
+	// quietAfter is the pause after which the next frame is acknowledged at once.
+	quietAfter = 4 * ackDelay
 	// frameOverhead is the allowance for a frame's header that counts against Queue.Bytes.
 	frameOverhead = 80
 	// fragmentLen is the largest body that this port sends in one wire frame, and maxFragmentLen is

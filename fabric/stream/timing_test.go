@@ -418,21 +418,27 @@ func TestPauseOfLocalProcessDoesNotTimeOutPeer(t *testing.T) {
 	})
 }
 
-func TestAcksAreDelayedUnlessSenderIsNearItsLimits(t *testing.T) {
+func TestAcksAreDelayedUnlessSenderIsNearItsLimitsOrWasQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		w := &wire{tb: t, has: fabric.HasCRC}
 		w.c, _ = attachReceive(t, p, checksumSession, w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
 		w.next(fabric.KindAck) // ack for the preface
+		time.Sleep(quietAfter + time.Millisecond)
 		start := time.Now()
-		for i := range uint64(3) {
-			w.write(fabric.KindData, fabric.LaneAppend, i+1, nil)
+		w.write(fabric.KindData, fabric.LaneAppend, 1, nil)
+		a, _ := parseAck(w.next(fabric.KindAck).Body)
+		if took := time.Since(start); took != 0 || a.lane[fabric.LaneAppend].next != 2 {
+			t.Errorf("ack up to %d after %v, want one for the lone frame at once", a.lane[fabric.LaneAppend].next, took)
+		}
+		for i := range uint64(2) {
+			w.write(fabric.KindData, fabric.LaneAppend, i+2, nil)
 			time.Sleep(time.Millisecond)
 		}
-		a, _ := parseAck(w.next(fabric.KindAck).Body)
+		a, _ = parseAck(w.next(fabric.KindAck).Body)
 		if took := time.Since(start); took != ackDelay || a.lane[fabric.LaneAppend].next != 4 {
-			t.Errorf("ack up to %d after %v, want one for all three after %v", a.lane[fabric.LaneAppend].next, took, ackDelay)
+			t.Errorf("ack up to %d after %v, want one for both further frames after %v", a.lane[fabric.LaneAppend].next, took, ackDelay)
 		}
 		// An ack must be immediate when the sender may be close to its limits.
 		start = time.Now()
