@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
+	"github.com/raftdv/dv/internal/base/tokenbucket"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
@@ -23,12 +24,13 @@ type Audit struct {
 	*env
 	byPeer perPeer[auditPeer]
 
-	batch      audit.Input   // input collected for the next batch
-	factBytes  int           // size of batch.Facts
-	entryBytes int           // size of batch.Entries
-	nextAt     time.Duration // when the next batch is due
-	lastAt     time.Duration // when the last batch was emitted
-	running    bool          // a batch was emitted and Engine.Audited has not been called yet
+	batch      audit.Input       // input collected for the next batch
+	factBytes  int               // size of batch.Facts
+	entryBytes int               // size of batch.Entries
+	nextAt     time.Duration     // when the next batch is due
+	lastAt     time.Duration     // when the last batch was emitted
+	runs       tokenbucket.State // see promptRuns
+	running    bool              // a batch was emitted and Engine.Audited has not been called yet
 
 	term  uint64 // highest term in which this member's raft has sent a message
 	leads uint64 // highest term in which this member was the leader
@@ -62,10 +64,11 @@ type electionRound struct {
 	round uint64
 }
 
+// promptRuns limits the auditor's runs that input from peers triggers. The burst covers an exchange of statements,
+// whose steps would otherwise each wait for a timer.
+var promptRuns = tokenbucket.Limit{Interval: 10 * time.Millisecond, Burst: 8}
+
 const (
-	// auditEvery is the minimum interval between auditor runs that are triggered by input from
-	// peers.
-	auditEvery = 10 * time.Millisecond
 	// idleAuditAfter is the time after which the auditor runs along with any timer of the engine. The
 	// auditor asks for a step every second, which thus needs no wake-up of its own.
 	idleAuditAfter = 750 * time.Millisecond
@@ -353,7 +356,7 @@ func (a *Audit) Frame(now endpoint.Instant, from fabric.MemberID, body []byte, d
 }
 
 func (a *Audit) runSoon() {
-	earliest := max(a.now, a.lastAt+auditEvery)
+	earliest := max(a.now, promptRuns.Next(a.runs))
 	a.nextAt = min(a.nextAt, earliest)
 }
 
@@ -412,6 +415,7 @@ func (a *Audit) advance() {
 
 	a.running = true
 	a.lastAt = a.now
+	a.runs = promptRuns.Take(a.runs, a.now)
 	a.nextAt = never
 }
 

@@ -15,7 +15,7 @@ import (
 func newAuditedEngine(t *testing.T) *testEngine {
 	p := newTestEngine(t, 3, func(c *Config) { arbitrated(c); c.Audit = true }, 1, 2)
 	p.elect(1, 2, 3)
-	p.pass(auditEvery)
+	p.pass(promptRuns.Interval)
 	return p
 }
 
@@ -120,7 +120,7 @@ func TestLeaderOfATermBeforeTheRestartIsNotAudited(t *testing.T) {
 // newIdleAudit returns an engine whose auditor has just run, and has asked for its next step in a second.
 func newIdleAudit(t *testing.T) *testEngine {
 	e := newTestEngine(t, 1, func(c *Config) { c.Audit = true }, 2, 3)
-	e.pass(auditEvery)
+	e.pass(promptRuns.Interval)
 	e.Take()
 	e.Audited(e.now(), &audit.Output{Next: e.at + time.Second})
 	return e
@@ -146,12 +146,12 @@ func TestOnlyUrgentInputWakesAuditorPromptly(t *testing.T) {
 		input func(*testEngine)
 		want  time.Duration
 	}{
-		"a packet":         {input: packet, want: auditEvery},
-		"a new peer's row": {input: newPeer, want: auditEvery},
+		"a packet":         {input: packet, want: 0},
+		"a new peer's row": {input: newPeer, want: 0},
 		"a vote":           {input: vote, want: audit.SignInterval},
 		"a large entry":    {input: store(promptBytes), want: audit.SignInterval},
 		"a small entry":    {input: store(100), want: audit.RangeInterval},
-		"a first summary":  {input: summaryAfter(nil), want: auditEvery},
+		"a first summary":  {input: summaryAfter(nil), want: 0},
 		"a later summary":  {input: summaryAfter([]byte{1}), want: time.Second},
 	} {
 		e := newIdleAudit(t)
@@ -159,6 +159,22 @@ func TestOnlyUrgentInputWakesAuditorPromptly(t *testing.T) {
 		if got := e.Audit.deadline() - e.at; got != tc.want {
 			t.Errorf("%s wakes the auditor after %v, want %v", name, got, tc.want)
 		}
+	}
+}
+
+func TestPacketsCannotKeepAuditorRunning(t *testing.T) {
+	e := newIdleAudit(t)
+	runs := 0
+	for range 1000 {
+		e.at += time.Millisecond
+		e.Audit.Frame(e.now(), 2, []byte{0}, true)
+		if e.Audit.advance(); e.Audit.running {
+			runs++
+			e.Audit.finishBatch(&audit.Output{Next: never})
+		}
+	}
+	if least := int(time.Second / promptRuns.Interval); runs < least || runs > least+promptRuns.Burst {
+		t.Errorf("the auditor ran %d times in a second, want %d and at most one burst", runs, least)
 	}
 }
 

@@ -77,7 +77,7 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 		Confirmer:  &Confirmer{env: env},
 		Reads:      &Reads{env: env, log: positions},
 		Rollback:   &Rollback{env: env},
-		Audit:      &Audit{env: env, nextAt: now.Mono + auditEvery},
+		Audit:      &Audit{env: env, nextAt: now.Mono + promptRuns.Interval},
 		DataCheck:  dataCheck,
 		Health:     health,
 		Successors: successors,

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"go.etcd.io/raft/v3/raftpb"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
@@ -14,6 +15,11 @@ type rows struct {
 	writer *wire.RowWriter
 	latest fabric.Row // its buffer is reused
 	resent uint64     // sequence number of the last ack that was resent as a message
+
+	// ackedAt is when the row last acknowledged new entries. sparse is set if the time before was more than
+	// wire.RepeatDelay earlier.
+	ackedAt time.Duration
+	sparse  bool
 }
 
 // absorb puts m into the row if the row can represent it, and reports whether it did.
@@ -27,11 +33,18 @@ func (r *rows) absorb(p *peer, m *raftpb.Message) bool {
 		return false
 	}
 
-	if repeats {
-		// The leader learns nothing new, so wait for a row that is sent anyway.
+	if !repeats && m.GetType() == raftpb.MsgAppResp {
+		r.sparse = r.now-r.ackedAt > wire.RepeatDelay
+		r.ackedAt = r.now
+	}
+
+	// The leader learns nothing from a repetition, so it can wait for a row that is sent anyway. If writes are
+	// sparse, probably none will follow, and the timer would wake both members once more.
+	if repeats && !r.sparse {
 		r.outbox.rows.addLate(r.now, p.route(), p.id)
 	} else {
 		r.outbox.sendRow(p)
+		r.sparse = r.sparse && !repeats
 	}
 	return true
 }

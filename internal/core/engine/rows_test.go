@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"time"
 	"fmt"
 	"slices"
 	"testing"
@@ -40,10 +41,17 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 			t.Fatalf("the ack of index %d was sent as %+v, want ByRow", index, f)
 		}
 	}
+	a.pass(time.Second)
+	published()
 	accept(10)
 	if n := published(); n != 1 || got != 1 || last != 10 {
 		t.Errorf("one ack caused %d rows and %d messages with last index %d, want 1, 1 and 10", n, got, last)
 	}
+	accept(10) // After a pause, no other row is likely to follow.
+	if n := published(); n != 1 || got != 2 {
+		t.Errorf("the repeated ack of a lone write caused %d rows at once, want 1", n)
+	}
+	got = 1
 	versions := 0
 	for range 100 { // The loop lasts four times wire.RepeatDelay.
 		accept(10)
@@ -63,6 +71,13 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 	}
 	if a.pass(2 * wire.RepeatDelay); published() != 0 {
 		t.Error("a delayed row was published although the peer already has a newer one")
+	}
+
+	accept(12)
+	accept(13)
+	published()
+	if accept(13); published() != 0 {
+		t.Error("the repeated ack of frequent writes was published at once")
 	}
 }
 

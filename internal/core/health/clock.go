@@ -3,8 +3,8 @@ package health
 import "time"
 
 const (
-	// A monitor is updated every busyInterval while entries are applied or something is in doubt. The
-	// interval does not divide the 100 ms after which Linux renews a CPU quota.
+	// A monitor is updated every busyInterval while entries wait, or are applied at least as often, or something
+	// is in doubt. The interval does not divide the 100 ms after which Linux renews a CPU quota.
 	busyInterval = 40 * time.Millisecond
 	// Otherwise it is updated after minIdleInterval to maxIdleInterval, so that it can share the timer of
 	// the other periodic work.

@@ -116,7 +116,9 @@ func (m *Monitor) Update(now time.Duration, local *Local) Output {
 	m.tooSlowToLead.update(m.clock.now, m.own.Impaired.Has(DiskSlow), m.scaled(transferAfter), 0)
 
 	inDoubt := m.own.inDoubt() || m.anyPeer((*report).inDoubt)
-	working := local.Applied != previous.Applied || m.own.Lag > 0 || local.Disk.Pending > 0 || local.Disk.Blocked > 0
+	// After a lone write, an early update would only find that nothing has followed.
+	steady := local.Applied != previous.Applied && local.Applied-previous.Applied >= uint64(m.clock.step/busyInterval)
+	working := steady || m.own.Lag > 0 || local.Disk.Pending > 0 || local.Disk.Blocked > 0
 	m.clock.busy = inDoubt || working || m.disk.undecided() || m.clock.late >= busyInterval/2
 
 	asked := m.anyPeer(func(r *report) bool { return r.doubtsDisk })

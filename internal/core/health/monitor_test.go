@@ -280,6 +280,27 @@ func TestOnePeerCannotMakeAMemberSeemBehind(t *testing.T) {
 	}
 }
 
+func TestOnlySteadyOrWaitingWritesNeedFrequentUpdates(t *testing.T) {
+	for name, tc := range map[string]struct {
+		local Local
+		want  time.Duration
+	}{
+		"a lone write":    {Local{Committed: 11, Applied: 11}, maxIdleInterval},
+		"steady writes":   {Local{Committed: 16, Applied: 16}, busyInterval},
+		"a waiting entry": {Local{Committed: 11, Applied: 10}, busyInterval},
+	} {
+		m := New(Config{Self: 1}, 0)
+		for m.Deadline() < time.Minute {
+			m.Update(m.Deadline(), &Local{Committed: 10, Applied: 10})
+		}
+
+		now := m.Deadline()
+		if m.Update(now, &tc.local); m.Deadline()-now != tc.want {
+			t.Errorf("after %s, the next update is due in %v, want %v", name, m.Deadline()-now, tc.want)
+		}
+	}
+}
+
 func TestMemberCannotApplyUntilItAppliesAnEntryInTime(t *testing.T) {
 	m := New(Config{Self: 1}, 0)
 	local := Local{Committed: 10, Applied: 10}

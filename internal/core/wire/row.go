@@ -173,8 +173,9 @@ func (w *RowWriter) Note(m *raftpb.Message) bool {
 // RepeatDelay is how long the publication of a row may be delayed if its only change is a
 // MsgAppResp that repeats an acknowledged index. The row can then be combined with the next update.
 // Under load the next update comes within a millisecond, and the timer fires needlessly at most
-// once per RepeatDelay.
-const RepeatDelay = 25 * time.Millisecond
+// once per RepeatDelay. It is shorter than the fabrics' delay of an ack, so that the row carries that
+// too.
+const RepeatDelay = 15 * time.Millisecond
 
 // Repeats reports whether m is a MsgAppResp that does not advance the index already recorded for
 // publication. About half of all successful MsgAppResps are such repeats, because a follower also

@@ -458,6 +458,8 @@ func (r *Router) tableDeadline() time.Duration {
 func (r *Router) Advance(now time.Duration) {
 	r.begin(now)
 	if r.table != nil {
+		// This also postpones the detector's deadline, which thus needs no wake-up of its own.
+		r.table.detector.Advance(r.now)
 		r.advanceTable()
 	}
 	for _, p := range r.peers {

@@ -181,3 +181,17 @@ func TestMemberWhoseHeartbeatsAreLateWaitsLongerForRelay(t *testing.T) {
 		t.Errorf("the busy member wanted a relay after %v, want %v", took, want)
 	}
 }
+
+func TestEarlyAdvancePostponesTheDetector(t *testing.T) {
+	n := newTriangle(t)
+	n.run(time.Minute)
+
+	r := n.routers[1]
+	for range 100 {
+		n.run(10 * ms)
+		r.Advance(n.now)
+		if wait := r.table.detector.Deadline() - n.now; wait < r.cfg.Links.IdleHeartbeat {
+			t.Fatalf("the detector is due %v after Advance, which is before the next heartbeat", wait)
+		}
+	}
+}
