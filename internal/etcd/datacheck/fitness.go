@@ -36,6 +36,7 @@ type Fitness struct {
 	unfit   atomic.Bool
 	changed chan struct{} // signaled when the file is out of date
 	asked   chan struct{} // signaled when questions has changed
+	damaged chan struct{} // signaled while the store has damaged records
 
 	mu        sync.Mutex // guards the fields below
 	standing  datacheck.Standing
@@ -59,6 +60,7 @@ func newFitness(cfg Config) *Fitness {
 		file:    memoryFile{path: cfg.FindingsFile},
 		changed: make(chan struct{}, 1),
 		asked:   make(chan struct{}, 1),
+		damaged: make(chan struct{}, 1),
 	}
 	f.whileFit, f.endFit = context.WithCancel(context.Background())
 
@@ -244,6 +246,10 @@ func (f *Fitness) keepFile(ctx context.Context) {
 	failing := false
 	for {
 		stopping := ctx.Err() != nil
+		if f.store.Damaged() {
+			chans.Signal(f.damaged)
+		}
+
 		err := f.file.save(f.memory)
 		if err != nil && !failing {
 			f.lg.Warn("failed to save the data check's findings; after a restart this member may serve wrong data",

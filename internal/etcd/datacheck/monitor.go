@@ -150,7 +150,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 	wg.Go(func() { m.keepFile(ctx) })
 	wg.Go(func() { m.answerPeers(ctx) })
-	m.scrubber.run(ctx)
+	m.scrubber.run(ctx, m.damaged)
 }
 
 // Ready must be called once, when the server has caught up and is about to serve clients. It blocks

@@ -65,9 +65,9 @@ type scrubber struct {
 	stopped bool
 }
 
-// run makes the routine passes and rechecks damaged records, until ctx is done. The store is not read
-// after run has returned.
-func (s *scrubber) run(ctx context.Context) {
+// run makes the routine passes, and rechecks the damaged records whenever damaged is signaled, until ctx is
+// done. The store is not read after run has returned.
+func (s *scrubber) run(ctx context.Context, damaged <-chan struct{}) {
 	var wg sync.WaitGroup
 	wg.Go(func() { s.scrubRoutinely(ctx) })
 	wg.Go(func() {
@@ -75,7 +75,7 @@ func (s *scrubber) run(ctx context.Context) {
 			_ = s.scrubNow(ctx, func(*adminpb.ScrubResponse) error { return nil }) // It fails only if ctx is done.
 		}
 	})
-	for round := 0; chans.Await(ctx, time.After(recheckInterval)); round++ {
+	for round := 0; chans.Await(ctx, damaged) && chans.Await(ctx, time.After(recheckInterval)); round++ {
 		if !s.server.DVDatabaseLocked() {
 			s.store.Recheck(round)
 		}

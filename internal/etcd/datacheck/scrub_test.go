@@ -23,13 +23,14 @@ type fakeDatabase struct {
 	recordBytes int
 	locked      bool
 	reads       int
+	rechecks    int
 }
 
 func (f *fakeDatabase) DVDatabaseLocked() bool { return f.locked }
 func (f *fakeDatabase) DVRevision() int64      { return 7 }
 func (f *fakeDatabase) Keys(int64) int         { return f.keys }
 func (f *fakeDatabase) Damaged() bool          { return true }
-func (f *fakeDatabase) Recheck(int)            {}
+func (f *fakeDatabase) Recheck(int)            { f.rechecks++ }
 
 func (f *fakeDatabase) Damage() []datacheck.Record { return make([]datacheck.Record, 1) }
 
@@ -121,10 +122,23 @@ func TestRequestedPassEndsWithItsCallAndWithTheMember(t *testing.T) {
 			t.Errorf("a canceled pass returned %v", err)
 		}
 
-		s.run(justUnder(t, time.Second))
+		s.run(justUnder(t, time.Second), nil)
 		database.reads = 0
 		if err := s.scrubNow(t.Context(), ignore); !errors.Is(err, rpctypes.ErrGRPCStopped) || database.reads > 0 {
 			t.Errorf("a pass at a stopped member returned %v after %d reads", err, database.reads)
+		}
+	})
+}
+
+func TestRecordsAreRecheckedOnlyWhileSomeAreDamaged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		database := &fakeDatabase{}
+		damaged := make(chan struct{}, 1)
+		time.AfterFunc(time.Minute, func() { damaged <- struct{}{} })
+
+		database.scrubber().run(justUnder(t, time.Hour), damaged)
+		if database.rechecks != 1 {
+			t.Errorf("one signal has caused %d rechecks, want 1", database.rechecks)
 		}
 	})
 }
