@@ -113,11 +113,12 @@ var leaseHooks = []hook{
 		edit:    redirect{call: "srv.ensureLeadership", to: "srv.dvMayCheckpoint"},
 	},
 	{
-		name:    "backend",
-		purpose: "The revocation of a lease forces no commit. A database that a restore has fenced gets a clear error.",
-		flag:    "--dv-disable=batch-revocations",
-		pkg:     "storage",
-		in:      "newBackend",
-		edit:    redirect{call: "backend.New", to: "dvNewBackend"},
+		name: "backend",
+		purpose: "The revocation of a lease forces no commit, and the timer for commits rests while nothing is pending. " +
+			"A database that a restore has fenced gets a clear error.",
+		flag: "--dv-disable=batch-revocations",
+		pkg:  "storage",
+		in:   "newBackend",
+		edit: redirect{call: "backend.New", to: "dvNewBackend"},
 	},
 }

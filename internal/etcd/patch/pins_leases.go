@@ -124,6 +124,13 @@ var leasePins = []pin{
 			"commits first (K1). DVHoldDatabase needs a commit to hold the read transaction's lock.",
 	},
 	{
+		hooks:  "backend",
+		pkg:    "storage/backend",
+		decls:  "newBackend backend.run backend.Close backend.defrag batchTx.Unlock batchTxBuffered.CommitAndStop",
+		ours:   "internal/etcd/patch/_overlay/storage/backend/dv_batching.go",
+		reason: "A change that stays pending is made through BatchTx, and none is pending after Close.",
+	},
+	{
 		hooks:  "lessor",
 		pkg:    "etcdserver",
 		decls:  "EtcdServer.apply EtcdServer.applyEntryNormal",

@@ -4,6 +4,7 @@ package backendtest
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
@@ -34,4 +35,41 @@ func TestOnlyBatchedDeletesForceNoCommit(t *testing.T) {
 		// etcd's self-check panics if a reader still sees the key.
 		backend.VerifyBackendConsistency(s, nil, false, b)
 	}
+}
+
+func TestTimerCommitsEachChangeWithinTheInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const interval = 100 * time.Millisecond
+		s := newSubject(t, func(_ *subject, cfg *backend.BackendConfig) { cfg.BatchInterval = interval })
+		put := func(tx backend.BatchTx) { tx.UnsafePut(state, number(1), number(1)) }
+		commitsWithin := func(d time.Duration) int64 {
+			before := s.commits()
+			time.Sleep(d)
+			synctest.Wait()
+			return s.commits() - before
+		}
+
+		for _, between := range []func(){func() {}, s.ForceCommit, func() { _ = s.Defrag() }} {
+			between()
+			if n := commitsWithin(time.Hour + 37*time.Millisecond); n != 0 {
+				t.Errorf("%d commits without a change", n)
+			}
+
+			// Further changes do not postpone the commit.
+			s.apply(put)
+			early := commitsWithin(interval / 2)
+			s.apply(put)
+			if due := commitsWithin(interval / 2); early != 0 || due != 1 {
+				t.Errorf("%d commits in the first half of the interval and %d in the second, want 0 and 1", early, due)
+			}
+		}
+
+		s.apply(put)
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if n := commitsWithin(time.Hour); n != 0 {
+			t.Errorf("%d commits after Close", n)
+		}
+	})
 }

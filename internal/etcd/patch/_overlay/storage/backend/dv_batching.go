@@ -1,13 +1,24 @@
 package backend
 
+import (
+	"math"
+	"time"
+)
+
 // DVNewBatching is like New, but a delete in the given bucket forces no commit. Read transactions see
 // a deleted key until the next commit, so the bucket must be read only through BatchTx (K1).
+//
+// The timer for commits runs only while a change is pending. As in etcd, a change waits for at most
+// cfg.BatchInterval.
 func DVNewBatching(cfg BackendConfig, bucket Bucket) Backend {
+	tx := &dvBatchingTx{bucket: bucket.ID(), interval: cfg.BatchInterval}
+	tx.timer = time.AfterFunc(math.MaxInt64, tx.commitPending)
+	tx.timer.Stop()
+
+	cfg.BatchInterval = math.MaxInt64 // etcd's loop now only commits when the backend is closed.
 	b := newBackend(cfg)
-	return &dvBatchingBackend{
-		backend: b,
-		tx:      &dvBatchingTx{batchTxBuffered: b.batchTx, bucket: bucket.ID()},
-	}
+	tx.batchTxBuffered = b.batchTx
+	return &dvBatchingBackend{backend: b, tx: tx}
 }
 
 type dvBatchingBackend struct {
@@ -23,6 +34,30 @@ type dvBatchingTx struct {
 	bucket BucketID
 	// visibleAt is the number of commits after which read transactions see all deletes in the bucket.
 	visibleAt int64
+
+	interval time.Duration
+	timer    *time.Timer // calls commitPending
+	armed    bool
+}
+
+// Unlock starts the timer if the caller has made the first pending change.
+func (t *dvBatchingTx) Unlock() {
+	if t.pending != 0 && !t.armed {
+		t.armed = true
+		t.timer.Reset(t.interval)
+	}
+	t.batchTxBuffered.Unlock()
+}
+
+// commitPending may run after the backend was closed, which leaves nothing pending.
+func (t *dvBatchingTx) commitPending() {
+	t.lock()
+	defer t.batchTxBuffered.Unlock()
+
+	t.armed = false
+	if t.pending != 0 {
+		t.commit(false)
+	}
 }
 
 func (t *dvBatchingTx) UnsafeDelete(bucket Bucket, key []byte) {
