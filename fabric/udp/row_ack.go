@@ -40,6 +40,7 @@ type rowAckPolicy struct {
 	sinceRequest int    // rows sent since one last requested an acknowledgement
 	regular      int    // rows sent since the last pause longer than slowRowAckTimeout
 	avgInterval  int64  // moving average of the time between rows, capped at slowRowAckTimeout
+	covered      bool   // the row that waits for deadline relies on the peer's probe timeout
 	overdue      bool   // the next ack-eliciting packet follows an expired deadline
 }
 
@@ -69,10 +70,8 @@ func (l *link) onRowSent(now int64, w []byte, rec *sentPacket, answers bool) []b
 	}
 
 	l.rowAcks.measureRate(now)
+	l.rowAcks.covered = covered
 	l.rowAcks.sent(now, rec.row, l.sent.next(), rec.inFlight)
-	if covered && !rec.inFlight {
-		l.rowAcks.deadline = now + int64(slowRowAckTimeout)
-	}
 	return w
 }
 
@@ -97,24 +96,20 @@ func (r *rowAckPolicy) sent(now int64, row, packet uint64, asked bool) {
 		return
 	}
 
-	r.deadline = now + r.timeout()
+	r.deadline = now + int64(rowAckTimeout)
 	r.row = row
 	r.packet = packet
+	if r.slow() || r.covered {
+		r.deadline = now + int64(slowRowAckTimeout)
+	}
 	r.sinceRequest++
 }
 
-func (r *rowAckPolicy) timeout() int64 {
-	if r.slow() {
-		return int64(slowRowAckTimeout)
-	}
-	return int64(rowAckTimeout)
-}
-
-// uncover restores the ordinary timeout of a row that is still unacknowledged. It is called when the
+// uncover applies rowAckTimeout to a covered row that is still unacknowledged. It is called when the
 // peer may no longer probe in time: a packet has restarted its timeout, or a later ack is sent to it.
 func (r *rowAckPolicy) uncover() {
-	if r.deadline != farFuture {
-		r.deadline = min(r.deadline, r.sentAt+r.timeout())
+	if r.covered && r.deadline != farFuture {
+		r.deadline = r.sentAt + int64(rowAckTimeout)
 	}
 }
 

@@ -212,18 +212,18 @@ func respond(s *sim, a, b *simNode, lose bool) int64 {
 	return sent
 }
 
-// busyPair returns links on which a has just answered frames too often for its rows to count as slow.
-func busyPair(t *testing.T, delay time.Duration) (s *sim, a, b *simNode) {
+// busyPair returns links on which a has just answered frames with the given pauses.
+func busyPair(t *testing.T, delay time.Duration, pause int64) (s *sim, a, b *simNode) {
 	s, a, b = upPair(t, simFaults{delay: delay}, nil)
 	for range 2*rowAckEvery + 3 {
 		respond(s, a, b, false)
-		s.run(s.now + 10*ms)
+		s.run(s.now + pause)
 	}
 	return s, a, b
 }
 
 func TestNothingFollowsTheLastResponseOfAnExchange(t *testing.T) {
-	s, a, b := busyPair(t, 100*time.Microsecond)
+	s, a, b := busyPair(t, 100*time.Microsecond, 10*ms)
 	for a.l.rowAcks.deadline == farFuture {
 		respond(s, a, b, false) // The last row has requested an ack.
 	}
@@ -249,9 +249,12 @@ func TestLostResponseIsRecoveredInTime(t *testing.T) {
 			a.step()
 		},
 	} {
-		for _, delay := range []time.Duration{100 * time.Microsecond, 400 * time.Microsecond, 20 * time.Millisecond} {
+		// Rare rows on a long path wait for slowRowAckTimeout.
+		for delay, pause := range map[time.Duration]int64{
+			100 * time.Microsecond: 10 * ms, 200 * time.Microsecond: 80 * ms, 400 * time.Microsecond: 10 * ms, 20 * time.Millisecond: 10 * ms,
+		} {
 			for after := ms; after < 25*ms; after += 2 * ms {
-				s, a, b := busyPair(t, delay)
+				s, a, b := busyPair(t, delay, pause)
 				lost := respond(s, a, b, true)
 				s.run(lost + after)
 				disturb(a, b)
