@@ -356,8 +356,9 @@ func (a *Audit) Frame(now endpoint.Instant, from fabric.MemberID, body []byte, d
 }
 
 func (a *Audit) runSoon() {
-	earliest := max(a.now, promptRuns.Next(a.runs))
-	a.nextAt = min(a.nextAt, earliest)
+	// Runs for other reasons take tokens without waiting for them, and must not add to this wait.
+	earliest := min(promptRuns.Next(a.runs), a.lastAt+promptRuns.Interval)
+	a.nextAt = min(a.nextAt, max(a.now, earliest))
 }
 
 // runLater schedules a batch for the input that every write causes.
