@@ -42,7 +42,8 @@ type dvBatchingTx struct {
 
 // Unlock starts the timer if the caller has made the first pending change.
 func (t *dvBatchingTx) Unlock() {
-	if t.pending != 0 && !t.armed {
+	commitsNow := t.pendingDeleteOperations > 0 || t.pending >= t.backend.batchLimit
+	if t.pending != 0 && !commitsNow && !t.armed {
 		t.armed = true
 		t.timer.Reset(t.interval)
 	}
