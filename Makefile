@@ -95,7 +95,7 @@ endif
 	@echo "The first run downloads a virtual machine, which needs 1 GB of free space but no root."
 	@go run -C integration ./rig/vm/run -cflags >/dev/null
 
-measure: ## Rewrite the published tables and plots; needs root and 50 idle minutes
+measure: ## Rewrite the published tables and plots; needs root, kube-apiserver and 70 idle minutes
 	go run -C integration ./release/measure -commit=$(COMMIT) -only=$(ONLY)
 
 clean: ## Remove bin and .build
@@ -157,6 +157,7 @@ test-rdma: ## Run the RDMA tests in a virtual machine; needs Debian 12
 test-kubernetes: ## Test failover and latency under real API servers; needs root and Kubernetes
 	@mkdir -p .build
 	@.ci/test long ./integration/e2e/kubernetes -outputdir $(CURDIR)/.build $(TEST_ARGS)
+	@.ci/test long ./integration/bench/clusterbench -run Kubernetes
 
 test-deploy: ## Test the deployments under systemd, Docker and kubelets; needs root and Kubernetes
 	@.ci/test long './integration/rig/hosts ./integration/e2e/deploy' -parallel 2 $(TEST_ARGS)

@@ -6,6 +6,7 @@
 //   - [RunCost] compares CPU time, throughput and memory with a budget.
 //   - [RunDisk] measures throughput and latency on disks.
 //   - [RunLatency] measures the latency of writes, reads and watches in a cluster across zones.
+//   - [RunKubernetes] measures what a real API server sees, and what it costs while it is idle.
 //
 // The fault runner (runner_fault.go) disturbs a cluster under load, and records what clients see:
 //

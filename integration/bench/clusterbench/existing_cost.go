@@ -44,7 +44,7 @@ func ExistingCost(cfg CostConfig, shared bool) (ExistingBenchmark, error) {
 	errs := errlist.List(unknown)
 	checkTurns(&errs, cfg.Turns)
 	for _, row := range rows {
-		isLocal := row.load.requests == 0 || row.load.watchers > 0 || row.load.updates || row.group == splitPorts
+		isLocal := row.group == lightLoads || row.load.watchers > 0 || row.load.updates || row.group == splitPorts
 		errs.AddIf(isLocal, "the row %v needs clusters that the tool starts: remove it from --rows", row)
 	}
 	if len(errs) > 0 {

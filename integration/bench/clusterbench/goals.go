@@ -40,6 +40,9 @@ const (
 	orderedFailoverMs = 80
 )
 
+// MaxKubernetesIdleCost bounds the ratio of the CPU time beside an idle API server.
+const MaxKubernetesIdleCost = 1.3
+
 // These apply to all rows of RunCost. CostRows has the rest of the budget.
 const (
 	maxCostMemory = 1.25
@@ -126,6 +129,8 @@ func Check(r measure.Result) error {
 		v.checkDisk()
 	case "failover":
 		v.checkFailover()
+	case "kubernetes":
+		v.checkKubernetes()
 	case "large":
 		v.checkLarge()
 	case "latency":
@@ -203,6 +208,13 @@ func (v *verdict) checkCost() {
 	v.checkCostRatio(costMemory, maxCostMemory)
 	v.atMost("terms", 0)
 	v.atMost("route_changes", 0)
+}
+
+func (v *verdict) checkKubernetes() {
+	if v.Name == "idle" && v.hasEnoughTurns(minCostTurns) {
+		v.checkCostRatio(costIdleCPU, MaxKubernetesIdleCost)
+		v.atMost("terms", 0)
+	}
 }
 
 // checkCostRatio checks that the interval of a ratio reaches the limit, and that its median is close.

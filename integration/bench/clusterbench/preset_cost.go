@@ -13,9 +13,12 @@ import (
 )
 
 const (
-	costCPU     = "cpu_us"
-	costIdleCPU = "idle_cpu_percent"
-	costMemory  = "rss_mib"
+	costCPU       = "cpu_us"
+	costIdleCPU   = "idle_cpu_percent"
+	costMemory    = "rss_mib"
+	costWakeUps   = "wakeups_per_s"
+	costDatagrams = "datagrams_per_s"
+	costPackets   = "packets_per_s"
 
 	// lightRate is the number of requests per second of a light load.
 	lightRate = 200
@@ -28,6 +31,7 @@ const (
 type costGroup string
 
 const (
+	lightLoads  costGroup = "light loads"
 	smallValues costGroup = "small values"
 	splitPorts  costGroup = "separate HTTP port"
 	largeValues costGroup = "large values"
@@ -44,6 +48,7 @@ type CostRow struct {
 
 	group costGroup
 	load  costLoad
+	pause time.Duration // see idleLoad
 }
 
 func (r CostRow) String() string { return r.Name }
@@ -58,13 +63,12 @@ func AllCostRows() []CostRow {
 }
 
 // CostRows returns the rows of the budget, in the order in which they run.
-func CostRows() []CostRow {
+func CostRows() []CostRow { return append(LightRows(), BusyRows()...) }
+
+// BusyRows returns the rows of the budget that follow LightRows.
+func BusyRows() []CostRow {
 	puts := costLoad{requests: 6000, clients: 64, valueSize: putBytes}
 	return []CostRow{
-		{
-			Name: "idle", What: "no requests",
-			group: smallValues, Metric: costIdleCPU, Limit: 1.1,
-		},
 		{
 			Name: "puts-light", What: "200 puts of 256 bytes per second",
 			group: smallValues, Metric: costCPU, Limit: 1.1,
@@ -150,15 +154,17 @@ func (c CostConfig) Validate() error {
 	return errors.Join(append(errs, unknown...)...)
 }
 
-// CostMetrics lists the metrics of RunCost. The CPU time of a request and the packets are summed over
-// the members. Idle CPU time and resident memory are those of the average member.
+// CostMetrics lists the metrics of RunCost. The CPU time of a request, the wake-ups of threads and the
+// packets are summed over the members. Idle CPU time and resident memory are those of the average member.
 var CostMetrics = []measure.Metric{
 	{Name: opsPerSecond, Title: "Requests per second"},
 	{Name: costCPU, Title: "CPU time of a request", Less: true},
 	{Name: costIdleCPU, Title: "CPU time of an idle member", Less: true},
 	{Name: costMemory, Title: "Resident memory of a member", Less: true},
 	{Name: "p50_ms"},
-	{Name: "packets_per_s"},
+	{Name: costWakeUps},
+	{Name: costDatagrams},
+	{Name: costPackets},
 	{Name: "terms", Stat: "sum"},
 	{Name: "route_changes", Stat: "sum"},
 }
@@ -173,7 +179,7 @@ func RunCost(ctx context.Context, cfg CostConfig, report func(measure.Result)) e
 	defer debug.SetGCPercent(gcPercent)
 
 	b := benchmark{Programs: cfg.withMutualTLS(), name: "cost", metrics: CostMetrics}
-	for _, group := range []costGroup{smallValues, splitPorts, largeValues} {
+	for _, group := range []costGroup{lightLoads, smallValues, splitPorts, largeValues} {
 		if p := cfg.plan(group); len(p.cases) > 0 {
 			b.plans = append(b.plans, p)
 		}
@@ -230,7 +236,7 @@ func costCluster() clusterSpec {
 // measure records every turn of all clusters.
 func (c CostConfig) measure(ctx context.Context, r round, row CostRow) error {
 	if row.Metric == costIdleCPU {
-		return measureIdle(ctx, r, c.Turns)
+		return idleLoad{rest: restBeforeIdle, turn: idleTurn, pause: row.pause}.measure(ctx, r, c.Turns)
 	}
 
 	loads := map[*system]costLoad{}
@@ -244,7 +250,7 @@ func (c CostConfig) measure(ctx context.Context, r round, row CostRow) error {
 
 	turn := func(ctx context.Context, s *system) (measure.Numbers, error) {
 		resting := slices.DeleteFunc(slices.Clone(r.systems), func(other *system) bool { return other == s })
-		return loads[s].turn(ctx, s, resting...)
+		return s.withCounts(func() (measure.Numbers, error) { return loads[s].turn(ctx, s, resting...) })
 	}
 	if err := inTurns(c.Turns, turn)(ctx, r); err != nil {
 		return fmt.Errorf("%v: %w", row, err)

@@ -9,8 +9,6 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/prometheus/procfs"
-
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/ledger"
@@ -20,10 +18,6 @@ import (
 )
 
 const (
-	// restBeforeIdle is how long a cluster gets no request before it counts as idle.
-	restBeforeIdle = 12 * time.Second
-	// idleTurn is long enough to include the periodic work of both systems.
-	idleTurn = 4 * time.Second
 	// deferredWait is the time for the work that members defer, such as commits of the database and hashing.
 	deferredWait = 300 * time.Millisecond
 	// bytesPerClient sets the number of keys: 64 clients with small values write about 10,000, and a
@@ -46,19 +40,27 @@ type costLoad struct {
 	requests int
 	clients  int     // the most requests in flight
 	rate     float64 // requests per second, or 0 for as many as possible
+	random   bool    // the requests of a rate are due at random times
 
 	reads     bool // the requests are linearizable reads instead of puts
+	renewals  bool // the requests renew leases instead
 	updates   bool // the requests are guarded transactions instead of puts, and watchers get previous values
 	valueSize int
 	watchers  int
 	keySuffix string // selects other keys than those of a load that has failed
 
-	objects *objectStore // set by createObjects
+	// createObjects sets these fields.
+	objects *objectStore
+	leases  []clientv3.LeaseID
 }
 
-// createObjects writes the objects that a load of updates needs, and ties the load to their cluster. It does
+// createObjects writes the objects or leases that a load needs, and ties the load to their cluster. It does
 // nothing for other loads.
-func (l *costLoad) createObjects(ctx context.Context, s *system) error {
+func (l *costLoad) createObjects(ctx context.Context, s *system) (err error) {
+	if l.renewals {
+		l.leases, err = grantLeases(ctx, s)
+		return err
+	}
 	if !l.updates {
 		return nil
 	}
@@ -66,7 +68,7 @@ func (l *costLoad) createObjects(ctx context.Context, s *system) error {
 
 	first := *l
 	first.requests = storedObjects
-	_, err := first.send(ctx, s)
+	_, err = first.send(ctx, s)
 	return err
 }
 
@@ -156,6 +158,10 @@ func (l costLoad) sendThrough(
 		if l.reads {
 			return readExisting(ctx, cli)
 		}
+		if l.renewals {
+			_, err := cli.KeepAliveOnce(ctx, l.leases[i%len(l.leases)])
+			return err
+		}
 		if l.updates {
 			return l.objects.write(ctx, cli, l.valueSize)
 		}
@@ -170,7 +176,11 @@ func (l costLoad) sendThrough(
 
 	if l.rate > 0 {
 		duration := time.Duration(float64(l.requests) / l.rate * float64(time.Second))
-		return load.FixedRate{Rate: l.rate, Slots: l.clients}.Run(ctx, duration, request)
+		paced := load.FixedRate{Rate: l.rate, Slots: l.clients}
+		if l.random {
+			paced.Seed = uint64(l.requests)
+		}
+		return paced.Run(ctx, duration, request)
 	}
 
 	latencies := make(measure.Values, l.requests)
@@ -186,7 +196,7 @@ func (l costLoad) sendThrough(
 // awaitEffects checks that every member and every watcher has exactly one revision after first for each write.
 func (l costLoad) awaitEffects(ctx context.Context, s *system, first int64, watchers []clientv3.WatchChan) error {
 	want := first
-	if !l.reads {
+	if !l.reads && !l.renewals {
 		want += int64(l.requests)
 	}
 
@@ -265,45 +275,4 @@ func (s *system) readLogs() (logs []byte, err error) {
 		logs = append(logs, log...)
 	}
 	return logs, nil
-}
-
-// measureIdle measures the clusters at the same time, so that they find the CPUs in the same state.
-func measureIdle(ctx context.Context, r round, turns int) error {
-	task.Sleep(ctx, restBeforeIdle)
-
-	return task.Each(r.systems, func(s *system) error {
-		for range turns {
-			if err := r.take(ctx, s, idleCost); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-func idleCost(ctx context.Context, s *system) (measure.Numbers, error) {
-	before, beforeErr := s.loopbackPackets()
-	w, err := steadyRun{duration: idleTurn}.run(ctx, s)
-	after, afterErr := s.loopbackPackets()
-	if err := errors.Join(beforeErr, err, afterErr); err != nil {
-		return nil, err
-	}
-
-	members := float64(s.spec.members)
-	n := measure.Numbers{
-		costIdleCPU:     100 * w.cpuSeconds / w.length.Seconds() / members,
-		costMemory:      w.residentMiB / members,
-		"packets_per_s": float64(after-before) / w.length.Seconds(),
-	}
-	return n, s.noteChanges(ctx, n)
-}
-
-// loopbackPackets returns the number of packets that have been sent in the members' namespace.
-func (s *system) loopbackPackets() (uint64, error) {
-	p, err := procfs.NewProc(s.leader.Pid())
-	if err != nil {
-		return 0, err
-	}
-	devices, err := p.NetDev()
-	return devices["lo"].TxPackets, err
 }

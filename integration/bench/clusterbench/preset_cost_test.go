@@ -40,8 +40,8 @@ func TestCostHoldsOnlyIfEnoughTurnsReachTheLimit(t *testing.T) {
 		ratios []float64
 		want   string // part of the error
 	}{
-		{row: "idle", metric: costIdleCPU, ratios: twelve(1.1)},
-		{row: "idle", metric: costIdleCPU, ratios: twelve(1.11), want: "want at most 1.1"},
+		{row: "idle", metric: costIdleCPU, ratios: twelve(1)},
+		{row: "idle", metric: costIdleCPU, ratios: twelve(1.01), want: "want at most 1"},
 		{row: "idle", metric: costMemory, ratios: twelve(1.26), want: "want at most 1.25"},
 		{row: "reads", metric: costCPU, ratios: twelve(1.09, 1.12, 1.15)},
 		{row: "reads", metric: costCPU, ratios: twelve(1, 1.5, 2), want: "too noisy"},

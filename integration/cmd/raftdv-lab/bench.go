@@ -43,6 +43,7 @@ printed otherwise. See docs/research/benchmarks.md for the method and its limits
 		newBenchWatchCmd(),
 		newBenchDiskCmd(),
 		newBenchLatencyCmd(),
+		newBenchKubernetesCmd(),
 		newBenchDeliveryCmd(),
 		newBenchFailoverCmd(),
 		newBenchCompareCmd(),

@@ -164,7 +164,7 @@ func TestBenchHelpMatchesGoldenFile(t *testing.T) {
 	var all strings.Builder
 	for _, name := range []string{
 		"", "transport", "raft", "cost", "latency", "failover", "quiet", "attack", "partition", "links", "groups",
-		"ordered", "large", "watch",
+		"ordered", "large", "watch", "kubernetes",
 	} {
 		out, _, err := runBench(t, strings.Fields(name+" --help")...)
 		if err != nil {

@@ -56,7 +56,7 @@ With --shared they are only the first two, because the others saturate the clust
 also select the large values, which write up to 42 MB in each turn. CPU time comes from
 /metrics at the endpoints, and includes the work for other clients. Elections are counted,
 and a turn in which one makes a request fail is repeated.`,
-		Example: `  raftdv-lab bench cost --assert # about five minutes
+		Example: `  raftdv-lab bench cost --assert # about ten minutes
   raftdv-lab bench cost --rows=puts,puts-1m --dv-flags=--dv-fabrics=stream
   raftdv-lab bench cost --rows=puts,txns,reads --split-baseline --pairs=4 --keys=300000`,
 	}

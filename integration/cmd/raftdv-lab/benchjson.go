@@ -25,9 +25,9 @@ the CPU time of all members per operation. The benchmarks also have these result
   ("messages_per_commit", "bytes_per_commit"), the bytes on the network, with headers and
   retransmissions ("wire_bytes_per_commit"), and the time from proposing to applying at the
   clients' member ("p50_us", "p99_us"). Only port and rafthttp count messages.
-- cost and disk: "operations", "ops_per_s", the whole idle cluster's "packets_per_s",
-  "route_changes", the leader's new WAL "segments", and the average member's
-  "idle_cpu_percent" and "rss_mib".
+- cost and disk: "operations", "ops_per_s", the whole cluster's "packets_per_s", UDP
+  "datagrams_per_s" and "wakeups_per_s" of threads, "route_changes", the leader's new WAL
+  "segments", and the average member's "idle_cpu_percent" and "rss_mib".
 - large: the operation's "duration_ms", and for a burst the slowest small put
   ("small_put_ms") and the puts that "failed".
 - watch: the time from the start of a watch to its first event ("first_event_ms"), a lock's
@@ -36,6 +36,8 @@ the CPU time of all members per operation. The benchmarks also have these result
 - latency: the medians of writes, their watch events and reads ("write_p50_ms",
   "event_p50_ms", "read_p50_ms"), "write_p99_ms", and the CPU time of all members per write
   ("write_cpu_us").
+- kubernetes: "writes_per_s", "write_p50_ms" and "read_p50_ms" at the API server, or for idle
+  the results of cost.
 - failover: the time from the fault to the first write ("min_ms", "p50_ms", "p90_ms",
   "p99_ms", "max_ms"), trials without a write within --bound ("not_within"), which count as
   taking that long, "requests" and how many "failed", the median and maximum of each trial's

@@ -170,6 +170,7 @@ var sizes = []size{
 	{of: "raftdv-lab bench --help"},
 	{of: "raftdv-lab bench cost --split-baseline", add: "--rows=txns --pairs=1 --turns=1", root: true},
 	{of: "raftdv-lab bench cost", add: "--rows=puts --pairs=1 --turns=1 --assert=false", root: true},
+	{of: "raftdv-lab bench kubernetes", by: "make test-kubernetes"},
 	{of: "raftdv-lab bench large", add: "--rows=range --keys=10000 --turns=1 --assert=false", root: true},
 	{of: "raftdv-lab bench watch", add: "--disk=sync:2ms --history=1000 --pairs=1 --turns=1 --assert=false", root: true},
 	{of: "raftdv-lab bench disk", add: "--load=clients-1 --turns=1 --duration=500ms --assert=false", root: true},

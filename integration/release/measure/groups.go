@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 )
 
 // A group is a set of tables and plots that can be renewed without the others.
@@ -24,12 +26,19 @@ var everything = scope{
 	{
 		// These tables share their results with the README's.
 		name:  "summary",
-		steps: []string{"latency", "failover", "failover-distant", "failover-tuned", "cost", "cost-tuned", "quiet-tuned"},
+		steps: []string{
+			"latency", "failover", "failover-distant", "failover-tuned", "cost", "cost-split", "cost-tuned", "quiet-tuned",
+		},
 		pages: map[string][]string{
 			"README.md":     {"summary"},
-			performancePage: {"machine", "latency", "failover", "tuned", "cost"},
+			performancePage: {"machine", "latency", "failover", "tuned", "light", "cost", "split"},
 		},
 		plots: map[string]string{failoverPlot: "failover.svg.tmpl"},
+	},
+	{
+		name:  "kubernetes",
+		steps: []string{"kubernetes"},
+		pages: map[string][]string{performancePage: {"kubernetes"}},
 	},
 	{
 		name:  "large",
@@ -120,6 +129,14 @@ func (sc scope) pages() map[string][]string {
 // needsRoot reports whether any step runs real processes, with emulated disks or links.
 func (sc scope) needsRoot() bool {
 	return slices.ContainsFunc(sc.steps(), func(s step) bool { return !s.simulated() })
+}
+
+// programs returns the commands that the steps need and that this repository does not build.
+func (sc scope) programs() []string {
+	if slices.ContainsFunc(sc.steps(), func(s step) bool { return s.name == "kubernetes" }) {
+		return []string{clusterbench.DefaultKubernetes().APIServer}
+	}
+	return nil
 }
 
 // startsClusters reports whether any step needs the servers.

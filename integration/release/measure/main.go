@@ -60,7 +60,7 @@ func run(ctx context.Context, root, commit, only string) error {
 	}
 
 	if selected.needsRoot() {
-		if err := checkMachine(); err != nil {
+		if err := checkMachine(selected.programs()); err != nil {
 			return err
 		}
 	}
@@ -101,10 +101,11 @@ func measuredCommit(ctx context.Context) (string, error) {
 }
 
 // checkMachine reports everything that the benchmarks need and this machine lacks.
-func checkMachine() error {
+func checkMachine(programs []string) error {
 	var errs []error
 	probed := map[string]bool{}
-	for _, need := range slices.Concat(testenv.Bridges(), testenv.TUN(), testenv.SlowDisks(), testenv.CPULimits()) {
+	needs := slices.Concat(testenv.Bridges(), testenv.TUN(), testenv.SlowDisks(), testenv.CPULimits(), testenv.Programs(programs...))
+	for _, need := range needs {
 		if probed[need.Name] {
 			continue
 		}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/raftdv/dv/internal/dev/golden"
 )
 
 const testCommit = "0123abcd"
@@ -67,7 +69,10 @@ func enterTree(t *testing.T) map[string]string {
 }
 
 func TestPublishRewritesBlocksAndPlots(t *testing.T) {
-	want := read(t, "testdata/pages.golden")
+	want, err := filepath.Abs("testdata/pages.golden")
+	if err != nil {
+		t.Fatal(err)
+	}
 	enterTree(t)
 
 	// The second call must change nothing.
@@ -79,9 +84,7 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 		for _, page := range []string{"README.md", performancePage, benchmarksPage, electionsPage, libraryPage} {
 			got.WriteString(read(t, page))
 		}
-		if got.String() != want {
-			t.Errorf("the pages differ from testdata/pages.golden:\n%s", &got)
-		}
+		golden.Compare(t, want, got.String())
 	}
 
 	for _, want := range []string{`width="440.0"`, ">1,670 ms<", `width="39.6"`, ">150 ms<"} {

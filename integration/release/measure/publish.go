@@ -35,11 +35,14 @@ const (
 var templateFiles embed.FS
 
 var functions = template.FuncMap{
-	"whole":      whole,
-	"tenths":     func(x float64) string { return fmt.Sprintf("%.1f", x) },
-	"costRows":   clusterbench.CostRows,
-	"largeLimit": clusterbench.LargeLimit,
-	"bars":       bars,
+	"whole":           whole,
+	"tenths":          func(x float64) string { return fmt.Sprintf("%.1f", x) },
+	"hundredths": func(x float64) string { return fmt.Sprintf("%.2f", x) },
+	"lightRows":       clusterbench.LightRows,
+	"costRows":        clusterbench.BusyRows,
+	"kubernetesLimit": func() float64 { return clusterbench.MaxKubernetesIdleCost },
+	"largeLimit":      clusterbench.LargeLimit,
+	"bars":            bars,
 }
 
 // With missingkey=error, a metric that was not measured cannot be published as zero.

@@ -75,6 +75,22 @@ func (r results) Find(step, part string) (comparison, error) {
 	return comparison{}, fmt.Errorf("the step %s has no result for %q", step, part)
 }
 
+// A splitRow compares etcd-dv with stock etcd's defaults, and with its separate port for HTTP.
+type splitRow struct{ Default, Split comparison }
+
+// SplitRow returns a row of the step cost-split.
+func (r results) SplitRow(row string) (splitRow, error) {
+	all, err := r.All("cost-split")
+	all = slices.DeleteFunc(all, func(c comparison) bool { return strings.Split(c.Name, ", ")[0] != row })
+	if err == nil && (len(all) != 2 || all[0].Name != row) {
+		err = fmt.Errorf("the step cost-split has not compared %s with both baselines", row)
+	}
+	if err != nil {
+		return splitRow{}, err
+	}
+	return splitRow{Default: all[0], Split: all[1]}, nil
+}
+
 // Interval formats the ratio of a metric.
 func (c comparison) Interval(metric string) (string, error) {
 	ratio, ok := c.Ratio[metric]

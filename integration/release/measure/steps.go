@@ -37,7 +37,7 @@ type step struct {
 	plot []string
 }
 
-// steps must take at most 50 minutes on two cores. Steps that share a table are adjacent, because the speed of a
+// steps must take at most 70 minutes on two cores. Steps that share a table are adjacent, because the speed of a
 // machine drifts. The benchmarks cost, large and latency always use TLS.
 var steps = []step{
 	// Other work on the machine's host changes the latency of a whole turn. Many short turns put the two systems
@@ -51,8 +51,10 @@ var steps = []step{
 		baseline: tunedTimers,
 	},
 	{name: "cost", args: "bench cost"},
+	{name: "cost-split", args: "bench cost --rows=puts,txns,reads --split-baseline --pairs=4"},
 	{name: "cost-tuned", args: "bench cost --rows=idle,puts-100k --pairs=2 --turns=3", baseline: tunedTimers},
 	{name: "quiet-tuned", args: "bench quiet --peer-tls --throttle=20 --duration=30s", baseline: tunedTimers},
+	{name: "kubernetes", args: "bench kubernetes"},
 	{
 		name: "large",
 		args: "bench large --rows=range,pages,restart,replace,catch-up,watch-all,renew,burst,burst-10ms,burst-50ms",

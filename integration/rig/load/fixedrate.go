@@ -2,6 +2,8 @@ package load
 
 import (
 	"context"
+	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,6 +19,9 @@ type FixedRate struct {
 	Rate float64
 	// Slots is the maximum number of operations in flight.
 	Slots int
+	// Seed, if not 0, spreads the operations at random over the same time, so that they do not keep step with the
+	// timers of a cluster.
+	Seed uint64
 }
 
 // Run starts the operations that are due within d, waits for all of them, and returns their
@@ -35,11 +40,13 @@ func (l FixedRate) Run(
 		free <- slot
 	}
 
-	latencies := make(measure.Values, max(1, int(l.Rate*d.Seconds())))
+	starts := l.starts(d)
+	latencies := make(measure.Values, len(starts))
+
 	var wg sync.WaitGroup
 	begin := time.Now()
-	for i := range latencies {
-		due := begin.Add(time.Duration(float64(i) * float64(time.Second) / l.Rate))
+	for i, start := range starts {
+		due := begin.Add(start)
 		if !task.Sleep(ctx, time.Until(due)) {
 			break
 		}
@@ -59,4 +66,18 @@ func (l FixedRate) Run(
 		return nil, err
 	}
 	return latencies, nil
+}
+
+// starts returns the times at which the operations of a run of length d are due, in ascending order.
+func (l FixedRate) starts(d time.Duration) []time.Duration {
+	rng := rand.New(rand.NewPCG(l.Seed, 0))
+	starts := make([]time.Duration, max(1, int(l.Rate*d.Seconds())))
+	for i := range starts {
+		starts[i] = time.Duration(float64(i) * float64(time.Second) / l.Rate)
+		if l.Seed != 0 {
+			starts[i] = time.Duration(rng.Float64() * float64(d))
+		}
+	}
+	slices.Sort(starts)
+	return starts
 }

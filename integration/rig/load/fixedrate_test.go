@@ -47,3 +47,14 @@ func TestFixedRateStopsAtFirstError(t *testing.T) {
 		}
 	})
 }
+
+func TestSeedSpreadsTheSameNumberOfOperations(t *testing.T) {
+	even := FixedRate{Rate: 100}.starts(time.Second)
+	random := FixedRate{Rate: 100, Seed: 1}.starts(time.Second)
+	if len(random) != len(even) || slices.Equal(random, even) || !slices.IsSorted(random) || slices.Max(random) >= time.Second {
+		t.Errorf("the operations are due at %v, want %d uneven times in order within a second", random, len(even))
+	}
+	if again := (FixedRate{Rate: 100, Seed: 1}).starts(time.Second); !slices.Equal(again, random) {
+		t.Error("the same seed has given other times")
+	}
+}
