@@ -14,7 +14,7 @@ import (
 )
 
 // releaseCommit is the commit of the latest release.
-const releaseCommit = "305fea44"
+const releaseCommit = "9c0daf82"
 
 func must(t *testing.T, err error) {
 	t.Helper()
