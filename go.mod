@@ -2,6 +2,8 @@ module github.com/raftdv/dv
 
 go 1.27.0
 
+toolchain go1.27.5
+
 require (
 	github.com/aymanbagabas/go-udiff v0.4.2
 	github.com/cespare/xxhash/v2 v2.3.0

@@ -2,6 +2,8 @@ module github.com/raftdv/dv/integration
 
 go 1.27.0
 
+toolchain go1.27.5
+
 require (
 	al.essio.dev/pkg/shellescape v1.6.1
 	github.com/aclements/go-moremath v0.0.0-20210112150236-f10218a38794

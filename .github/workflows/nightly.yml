@@ -83,7 +83,7 @@ jobs:
             kubernetes: v1.34.1
             run: RAFTDV_HAS=all make test-deploy
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the upgrade test builds the release
       - name: Install packages

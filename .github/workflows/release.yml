@@ -24,7 +24,7 @@ jobs:
       options: --privileged
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the version is derived from the tags
       - name: Install packages
@@ -34,7 +34,7 @@ jobs:
           apt-get install -qy --no-install-recommends buildah crossbuild-essential-arm64 gh libibverbs-dev
       - run: make dist-images ARCHS='amd64 arm64'
       - name: Attest the archives and images
-        uses: actions/attest-build-provenance@v3
+        uses: actions/attest-build-provenance@v4
         with:
           subject-checksums: .build/dist/SHA256SUMS
       - name: Create a draft release

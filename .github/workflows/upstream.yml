@@ -14,8 +14,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.27"
           check-latest: true
@@ -34,8 +34,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.27"
           check-latest: true
@@ -43,3 +43,19 @@ jobs:
       - run: go install golang.org/x/vuln/cmd/govulncheck@latest
       # The scan uses the unpatched server, because advisories do not match a local copy of a module.
       - run: govulncheck ./...
+
+  newest-go:
+    name: newest patch release of Go
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.27"
+          check-latest: true
+          cache: false
+      # An older go command downloads the release that the toolchain line names, with its advisories.
+      - run: git ls-files '*go.mod' | xargs -n 1 go mod edit -toolchain="$(go env GOVERSION)"
+      - name: Fail if a module is behind
+        run: git diff --exit-code

@@ -4,6 +4,8 @@ module github.com/raftdv/dv/integration/stock
 
 go 1.27.0
 
+toolchain go1.27.5
+
 tool go.etcd.io/etcd/server/v3
 
 require (

@@ -2,6 +2,8 @@ module github.com/raftdv/dv/internal/dev/tools
 
 go 1.27.0
 
+toolchain go1.27.5
+
 tool (
 	golang.org/x/exp/cmd/apidiff
 	google.golang.org/grpc/cmd/protoc-gen-go-grpc

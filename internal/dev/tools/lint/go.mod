@@ -2,6 +2,8 @@ module github.com/raftdv/dv/internal/dev/tools/lint
 
 go 1.27.0
 
+toolchain go1.27.5
+
 tool github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 require (
