@@ -40,6 +40,73 @@ func TestRoundTripIsMeasuredCorrectlyWithPipelinedMessages(t *testing.T) {
 	}
 }
 
+// A path is the way to a follower whose last two appends have waited for its disk.
+type path struct {
+	rttEstimator
+	now time.Duration
+}
+
+const (
+	pathBeat      = 20 * ms
+	pathHeartbeat = 100 * ms
+)
+
+func newPath(trip, sync time.Duration) *path {
+	p := &path{now: time.Second}
+	for index := range uint64(2) {
+		p.appendSent(p.now, index+1)
+		p.now += trip + sync
+		p.appendAnswered(p.now, index+1)
+	}
+	return p
+}
+
+// idle sends only heartbeats for three seconds, and reports whether the follower has ever counted as near. link is
+// the transport's figure, or 0 if it has none.
+func (p *path) idle(trip, link time.Duration) (wasNear bool) {
+	for elapsed := time.Duration(0); elapsed < 3*time.Second; elapsed += ms {
+		p.now += ms
+		if link != 0 && elapsed%(250*ms) == 0 {
+			p.linkSampled(p.now, link)
+		}
+		if elapsed%pathHeartbeat == 0 {
+			p.beatSent(p.now)
+		}
+		if sent := elapsed - trip; sent >= 0 && sent%pathHeartbeat == 0 {
+			p.beatAnswered(p.now, pathBeat)
+		}
+		wasNear = wasNear || p.isNear()
+	}
+	return wasNear
+}
+
+func TestOnlyTheNetworkDecidesWhetherIdleFollowerIsNear(t *testing.T) {
+	for _, sync := range []time.Duration{0, 50 * ms, 150 * ms, time.Second} {
+		for trip := ms; trip <= 5*pathHeartbeat+10*ms; trip += ms {
+			p := newPath(trip, sync)
+			wasNear := p.idle(trip, trip)
+			if want := trip <= pathBeat/nearTripsPerBeat; wasNear != want || p.isNear() != want {
+				t.Errorf("round trip %v, syncs of %v: near at times = %v, at the end = %v, want %v",
+					trip, sync, wasNear, p.isNear(), want)
+			}
+		}
+	}
+}
+
+func TestDoubtfulLinkSampleMakesNoDistantFollowerNear(t *testing.T) {
+	const trip = pathHeartbeat + ms
+	for name, link := range map[string]time.Duration{
+		"the samples have ended":     0,
+		"the figure is still rising": trip / 2,
+	} {
+		p := newPath(trip, 0)
+		p.linkSampled(p.now-maxLinkSampleAge, ms)
+		if p.idle(trip, link) {
+			t.Errorf("%s: the follower has counted as near", name)
+		}
+	}
+}
+
 func TestRetransmittedAppendIsNotTimed(t *testing.T) {
 	var r rttEstimator
 	r.appendSent(1*ms, 5)
