@@ -80,7 +80,11 @@ func (n *node) sampleLinks() {
 
 		// Smoothing keeps the jitter within half of its mean.
 		rtt := delay + time.Duration(float64(jitter)*(0.5+n.c.sampleRNG.Float64()))
-		n.features.Placement.Sample(n.instant(), peer.id, time.Duration(float64(rtt)*n.m.pace()))
+		rtt = time.Duration(float64(rtt) * n.m.pace())
+		n.features.Placement.Sample(n.instant(), peer.id, rtt)
+		if arbiter := n.eng.Arbiter(); arbiter != nil {
+			arbiter.LinkSampled(n.m.clock(), peer.id, rtt)
+		}
 	}
 }
 
