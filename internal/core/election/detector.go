@@ -219,7 +219,9 @@ func (d *detector) addTimers(next *earliest) {
 	}
 	if p := d.leader.claimant(); p != nil {
 		next.add(d.leader.since + p.SuspectAfter + 1)
-		next.add(max(p.lastMessageAt, d.startedAt) + d.patience() + 1)
+		if p.suspected() {
+			next.add(max(p.lastMessageAt, d.startedAt) + d.patience() + 1)
+		}
 		next.add(d.startedAt + d.cfg.WarmUp)
 		next.add(d.stallDue(p) + 1)
 		next.add(d.disk.graceUntil)

@@ -30,6 +30,9 @@ const (
 	heavyLoad = 512 << 10
 	itemCost  = 1 << 10
 
+	// Raft's heartbeat is overdue once it is late by Config.Beat divided by tickMarginsPerBeat.
+	tickMarginsPerBeat = 4
+
 	// never is the deadline of a timer that is not running.
 	never time.Duration = math.MaxInt64
 )
@@ -52,6 +55,8 @@ type prober struct {
 	loadSince time.Duration
 
 	measureUntil time.Duration // see Arbiter.MeasureStallsUntil
+	tickedAt     time.Duration // when raft last sent a periodic message
+	tickGap      time.Duration // the time between the last two of those
 }
 
 // update starts a probe if one is due, and decides whether this member is an idle leader.
@@ -155,6 +160,12 @@ func (pr *prober) expect(since time.Duration) {
 	}
 }
 
+// noteTick records that raft has sent periodic messages.
+func (pr *prober) noteTick() {
+	pr.tickGap = pr.now - pr.tickedAt
+	pr.tickedAt = pr.now
+}
+
 // notePause records that this member, which leads, has resumed after a pause.
 func (pr *prober) notePause() {
 	// Members that start together delay each other, which says nothing about the future.
@@ -183,8 +194,15 @@ func (pr *prober) reset() {
 }
 
 func (pr *prober) addTimers(next *earliest) {
-	measuresStalls := pr.cfg.MeasuresStalls || pr.now < pr.measureUntil
-	if pr.idle && measuresStalls && len(pr.roster.voterIDs) > 0 {
+	if !pr.idle || len(pr.roster.voterIDs) == 0 {
+		return
+	}
+
+	// A pause shows only as a missed deadline, and raft's heartbeats keep postponing all others. This one
+	// expires only if a heartbeat is overdue. If raft merely waits for its disk, it then expires on time.
+	next.add(pr.tickedAt + pr.tickGap + pr.cfg.Beat/tickMarginsPerBeat)
+
+	if pr.cfg.MeasuresStalls || pr.now < pr.measureUntil {
 		next.add(pr.now + pr.cfg.Beat)
 	}
 }

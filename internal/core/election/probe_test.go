@@ -250,6 +250,58 @@ func TestIdleLeaderMeasuresStallsOnRequest(t *testing.T) {
 	}
 }
 
+// tick lets the leader's raft send heartbeats at the given interval, without advancing the other arbiters.
+func (c *idleCluster) tick(interval time.Duration) {
+	for end := c.now + interval; c.leader.Deadline() < end; {
+		c.leader.Advance(c.leader.Deadline())
+	}
+	c.now += interval
+	c.leader.Sent(c.now, []*raftpb.Message{msg(raftpb.MsgHeartbeat, 1, 2, 5), msg(raftpb.MsgHeartbeat, 1, 3, 5)})
+}
+
+func (c *idleCluster) answer(from ...uint64) {
+	for _, id := range from {
+		c.leader.Receive(c.now+ms, msg(raftpb.MsgHeartbeatResp, id, 1, 5))
+	}
+}
+
+func TestIdleLeaderAwaitsOnlyMissingAnswersAndRaftsNextHeartbeat(t *testing.T) {
+	for _, interval := range []time.Duration{70 * ms, 80 * ms, 90 * ms} {
+		c := newIdleCluster(t)
+		c.tick(interval)
+		c.answer(2, 3, 4)
+		c.tick(interval)
+
+		c.answer(2)
+		if got := c.leader.Deadline() - c.now; got != c.cfg.SuspectAfter {
+			t.Errorf("interval %v: with an answer missing, the deadline is in %v, want %v", interval, got, c.cfg.SuspectAfter)
+		}
+		c.answer(3)
+		if got, want := c.leader.Deadline()-c.now, interval+c.cfg.Beat/tickMarginsPerBeat; got != want {
+			t.Errorf("interval %v: with all answers, the deadline is in %v, want %v", interval, got, want)
+		}
+	}
+}
+
+func TestIdleLeaderTellsItsPauseFromLateRaft(t *testing.T) {
+	for _, paused := range []bool{true, false} {
+		c := newIdleCluster(t)
+		for range 2 {
+			c.tick(70 * ms)
+			c.answer(2, 3, 4)
+		}
+
+		if paused {
+			c.leader.Advance(c.now + 100*ms)
+		} else {
+			c.tick(100 * ms)
+		}
+		if got := c.leader.prober.wantsBeats(); got != paused {
+			t.Errorf("paused = %v, but wantsBeats() = %v", paused, got)
+		}
+	}
+}
+
 // In these elections the leader is idle when it crashes, and a write at one follower reveals that.
 func TestElectionAfterProbeKeepsTheBoundOnRounds(t *testing.T) {
 	probed := 0
