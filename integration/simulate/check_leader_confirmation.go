@@ -18,6 +18,8 @@ const (
 	// confirmEvery is the interval at which a member that considers itself the leader asks its
 	// engine to confirm that it still is.
 	confirmEvery = 10 * time.Millisecond
+	// renewalCycle is the time from one gap in the renewals to the next; see renewsAt.
+	renewalCycle = 930 * time.Millisecond
 	// windowPoll is the interval at which a waiting raft loop checks whether a window has ended.
 	windowPoll = time.Millisecond
 	// longestAssurance bounds how long a follower stays committed to its current leader after
@@ -69,6 +71,12 @@ func (n *node) storeWindow(w engine.Window) {
 	})
 }
 
+// renewsAt reports whether leases are being renewed at the given time. Some seeds have gaps, in which a leader whose
+// voters are near lets its confirmation expire.
+func (c *Config) renewsAt(now time.Duration) bool {
+	return c.Seed%5 != 3 || now%renewalCycle < renewalCycle/3
+}
+
 // confirm asks the engine whether this member is still the leader, as a lease renewal would, and
 // checks the answer.
 func (n *node) confirm() {
@@ -81,7 +89,7 @@ func (n *node) confirm() {
 		k.excusedUntil = max(k.excusedUntil, now+longestAssurance)
 	}
 
-	if !n.leads {
+	if !n.leads || !n.c.cfg.renewsAt(now) {
 		return
 	}
 	defer n.settle()

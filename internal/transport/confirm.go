@@ -32,11 +32,12 @@ type confirmer struct {
 // neither the disk nor the raft loop of any member.
 //
 // If it returns nil, there was a moment during the call at which no fenced entry of a later term
-// was committed (see Fence) and no later leader was confirmed. As long as calls are less than ten
-// seconds apart and a majority is reachable, it returns without a round trip. That guarantee
-// depends on the rates of the members' clocks; docs/design/requests.md#leases states the
-// assumptions. A confirmation outlasts the loss of the majority by about 100 ms, or by nearly an election timeout if
-// the other voters were no majority already.
+// was committed (see Fence) and no later leader was confirmed. That guarantee depends on the rates
+// of the members' clocks; docs/design/requests.md#leases states the assumptions.
+//
+// As long as calls are less than ten seconds apart and a majority is reachable, it returns without a round trip,
+// unless all voters have answered the last request within 4 ms. A confirmation outlasts the loss of the majority by
+// up to 100 ms, or by nearly an election timeout if the other voters were no majority already.
 //
 // If fresh is true, the call takes one round trip and proves, without any assumption about clocks,
 // that no entry of a later term was committed before the call began.

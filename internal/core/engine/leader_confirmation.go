@@ -21,7 +21,8 @@ import (
 // leader and writes no fenced entry of a later term. Fenced entries are those that the application
 // passes to Engine.Fence, such as lease revocations. So while a leader is confirmed, no fenced entry
 // of a later term is committed and no later leader is confirmed (invariant L1). See
-// docs/design/requests.md#leases for the argument, and leader_window.go for the longer assurances.
+// docs/design/requests.md#leases for the argument, leader_confirmation_schedule.go for when the leader asks,
+// and leader_window.go for the longer assurances.
 type Confirmer struct {
 	*env
 
@@ -63,12 +64,6 @@ const (
 	// also the longest time for which Engine.Fence delays a new leader's entries after the old
 	// leader's last request.
 	minAssurance = 100 * time.Millisecond
-	// requestEvery is the interval between the leader's requests. It is short enough that the leader
-	// stays confirmed if one answer is lost.
-	requestEvery = 40 * time.Millisecond
-	// requestFor is how long the leader repeats its request after it last needed a confirmation.
-	// It covers the renewals of a lease of up to 30 s.
-	requestFor = 10 * time.Second
 	// maxDriftShare bounds clock drift: the clock rates of two members may differ by
 	// 1/maxDriftShare.
 	maxDriftShare = 16
@@ -116,7 +111,7 @@ func (c *Confirmer) Confirm(now endpoint.Instant, since time.Duration, fresh boo
 		return ConfirmPending
 	}
 
-	if c.now >= c.requestDeadline() || (fresh && c.request.Time < since) {
+	if c.now >= c.repeatAt() || (fresh && c.request.Time < since) {
 		c.sendRequest()
 	}
 
@@ -308,19 +303,6 @@ func (c *Confirmer) heard(from fabric.MemberID, m *raftpb.Message) {
 }
 
 func (c *Confirmer) deadline() time.Duration { return min(c.requestDeadline(), c.windowDeadline()) }
-
-// requestDeadline returns when the leader's next request is due.
-func (c *Confirmer) requestDeadline() time.Duration {
-	switch {
-	case !c.isLeader() || c.now >= c.wantedUntil:
-		return never
-	case c.request.Term != c.leads:
-		return c.now
-	}
-
-	// A very short election timeout caps the duration, and the interval shrinks in proportion.
-	return c.request.Time + min(requestEvery, c.request.Duration*requestEvery/minAssurance)
-}
 
 func (c *Confirmer) advance() {
 	if c.now >= c.windowDeadline() {

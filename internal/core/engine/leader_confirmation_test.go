@@ -182,6 +182,7 @@ func TestPausedVoterDoesNotLengthenLeadershipConfirmations(t *testing.T) {
 	n.await(1, false)
 	n.delay = time.Second // Simulate a pause: all traffic is held for a second and then arrives at once.
 	for range 1000 {
+		n.confirmed(1)
 		n.step()
 	}
 	n.delay = ms
@@ -189,6 +190,7 @@ func TestPausedVoterDoesNotLengthenLeadershipConfirmations(t *testing.T) {
 		n.rows[i].at = 0
 	}
 	for range 500 {
+		n.confirmed(1)
 		n.step()
 		if p := n.members[2]; p.Confirmer.assuredUntil > p.at+2*minAssurance {
 			t.Fatalf("an assurance lasts %v, want at most 2*minAssurance", p.Confirmer.assuredUntil-p.at)

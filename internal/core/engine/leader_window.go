@@ -32,7 +32,7 @@ type Window struct {
 // windowRequests is the state with which a leader decides whether to ask for windows.
 type windowRequests struct {
 	began    time.Duration          // when the present series of requests began
-	answered perPeer[time.Duration] // when each peer's latest assurance arrived
+	answered perPeer[time.Duration] // when each peer's latest assurance arrived; see also windowToRequest
 	needed   bool                   // whether the other voters that answer are no majority
 	givenUp  time.Duration          // the time of the latest request without a window, which voids all earlier windows
 
@@ -60,8 +60,18 @@ func (c *Confirmer) maxVoterSilence() time.Duration { return c.cfg.RaftTimeout /
 
 // windowToRequest returns the length of the window that the leader's next request must ask for, or 0.
 func (c *Confirmer) windowToRequest() time.Duration {
+	// While the leader asks on demand, raft's messages stand in for its requests.
+	askedAt := c.request.Time
+	if answeredAt, onDemand := c.asksOnDemand(); onDemand {
+		askedAt = answeredAt
+		for _, p := range c.peers.all {
+			// The repetitions will not be in step with that answer, which could delay a window by one of them.
+			*c.windows.answered.of(p.id) = c.lastAnswer(p.id) - requestEvery
+		}
+	}
+
 	// Voters are not silent if they were not asked.
-	if c.request.Term != c.leads || c.now-c.request.Time >= c.maxVoterSilence() {
+	if c.request.Term != c.leads || c.now-askedAt >= c.maxVoterSilence() {
 		c.windows.began = c.now
 		c.windows.needed = false
 	}

@@ -271,6 +271,10 @@ type windowRun struct {
 	terms   map[fabric.MemberID]uint64 // the term of each member's raft
 	leaders map[fabric.MemberID]uint64 // the term that each process has won last
 
+	// sparse is set if the voters are mostly near and renewals are rare, so that leaders ask on demand.
+	sparse   bool
+	onDemand int // the checks of a leader that did
+
 	begun    uint64 // the latest term whose first entry a majority may have written
 	inWindow int    // the confirmations that a replaced leader owes to a window
 }
@@ -303,6 +307,9 @@ func (r *windowRun) disturb() {
 	if r.rng.IntN(20) == 0 {
 		r.delay = time.Duration(r.rng.IntN(300)) * ms
 	}
+	if r.sparse && r.rng.IntN(10) != 0 {
+		r.delay = ms
+	}
 	r.rows = slices.DeleteFunc(r.rows, func(travellingRow) bool { return r.rng.IntN(500) == 0 })
 	slices.SortStableFunc(r.rows, func(a, b travellingRow) int { return int(a.at - b.at) })
 }
@@ -326,6 +333,19 @@ func (r *windowRun) holdElection() {
 	}
 }
 
+// wouldRenew reports whether a leader is confirmed. In a sparse run, finding that out mostly causes no request.
+func (r *windowRun) wouldRenew(id fabric.MemberID) bool {
+	if !r.sparse || r.rng.IntN(400) == 0 {
+		return r.confirmed(id)
+	}
+
+	c := r.members[id].Confirmer
+	if _, onDemand := c.asksOnDemand(); onDemand {
+		r.onDemand++
+	}
+	return c.isLeader() && c.byMajority(c.expiryTime) >= r.now()
+}
+
 // check fails if a leader is confirmed by a window although a later term has begun.
 func (r *windowRun) check() error {
 	free := 0
@@ -340,7 +360,7 @@ func (r *windowRun) check() error {
 
 	for _, id := range r.voters {
 		term, leads := r.leaders[id]
-		if !leads || !r.confirmed(id) {
+		if !leads || !r.wouldRenew(id) {
 			continue
 		}
 
@@ -359,9 +379,15 @@ func (r *windowRun) check() error {
 }
 
 func TestWindowsKeepLeadersApart(t *testing.T) {
-	inWindow := 0
+	t.Run("constant renewals", func(t *testing.T) { checkWindowRuns(t, false) })
+	t.Run("sparse renewals", func(t *testing.T) { checkWindowRuns(t, true) })
+}
+
+func checkWindowRuns(t *testing.T, sparse bool) {
+	var inWindow, onDemand int
 	for seed := range sweep.Size[uint64](12, 400) {
 		r := &windowRun{
+			sparse:    sparse,
 			windowNet: newWindowNet(t, 3+2*int(seed%4/3)),
 			rng:       rand.New(rand.NewPCG(seed, 0)),
 			term:      5,
@@ -384,8 +410,12 @@ func TestWindowsKeepLeadersApart(t *testing.T) {
 			}
 		}
 		inWindow += r.inWindow
+		onDemand += r.onDemand
 	}
 
+	if sparse && onDemand == 0 {
+		t.Error("no leader ever asked on demand")
+	}
 	if inWindow == 0 {
 		t.Error("no replaced leader was ever confirmed by a window")
 	}

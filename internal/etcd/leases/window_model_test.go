@@ -19,6 +19,7 @@ import (
 // allows more than a cluster can do:
 //
 //   - No step is ever required, which covers cut links, pauses, lost messages and members that are down.
+//   - A leader may make a request at any time or never, which covers repeating it and asking on demand.
 //   - Any request may ask for a window, and an election may happen at any time.
 //   - Each answer may grant a long window, a short one or none, which covers election timeouts that differ or
 //     change at a restart, and voters that know no windows.
