@@ -55,7 +55,7 @@ type prober struct {
 	loadSince time.Duration
 
 	measureUntil time.Duration // see Arbiter.MeasureStallsUntil
-	tickedAt     time.Duration // when raft last sent a periodic message
+	tickedAt     time.Duration // when a periodic message of raft last carried the row
 	tickGap      time.Duration // the time between the last two of those
 }
 
@@ -160,7 +160,8 @@ func (pr *prober) expect(since time.Duration) {
 	}
 }
 
-// noteTick records that raft has sent periodic messages.
+// noteTick records that periodic messages of raft carry the row. The others do not count, or a short
+// heartbeat interval would make the leader notice more of its pauses.
 func (pr *prober) noteTick() {
 	pr.tickGap = pr.now - pr.tickedAt
 	pr.tickedAt = pr.now

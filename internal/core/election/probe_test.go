@@ -266,7 +266,7 @@ func (c *idleCluster) answer(from ...uint64) {
 }
 
 func TestIdleLeaderAwaitsOnlyMissingAnswersAndRaftsNextHeartbeat(t *testing.T) {
-	for _, interval := range []time.Duration{70 * ms, 80 * ms, 90 * ms} {
+	for _, interval := range []time.Duration{65 * ms, 70 * ms, 80 * ms} {
 		c := newIdleCluster(t)
 		c.tick(interval)
 		c.answer(2, 3, 4)
@@ -280,6 +280,33 @@ func TestIdleLeaderAwaitsOnlyMissingAnswersAndRaftsNextHeartbeat(t *testing.T) {
 		if got, want := c.leader.Deadline()-c.now, interval+c.cfg.Beat/tickMarginsPerBeat; got != want {
 			t.Errorf("interval %v: with all answers, the deadline is in %v, want %v", interval, got, want)
 		}
+	}
+}
+
+func TestIdleLeaderAwaitsTheAnswersToAnAppend(t *testing.T) {
+	c := newIdleCluster(t)
+	for range 2 {
+		c.tick(90 * ms)
+		c.answer(2, 3, 4)
+	}
+
+	c.now += 5 * ms
+	c.leader.Sent(c.now, []*raftpb.Message{msg(raftpb.MsgApp, 1, 2, 5), msg(raftpb.MsgApp, 1, 3, 5)})
+	if got := c.leader.Deadline() - c.now; got != c.cfg.SuspectAfter {
+		t.Errorf("the deadline is in %v, want %v", got, c.cfg.SuspectAfter)
+	}
+}
+
+func TestShortHeartbeatIntervalMakesNoLeaderNoticeMorePauses(t *testing.T) {
+	c := newIdleCluster(t)
+	var longest time.Duration
+	for range 15 {
+		c.tick(10 * ms)
+		c.answer(2, 3, 4)
+		longest = max(longest, c.leader.Deadline()-c.now)
+	}
+	if longest < c.cfg.IdleBeat/2 {
+		t.Errorf("the deadline is never more than %v away, want at least %v", longest, c.cfg.IdleBeat/2)
 	}
 }
 
