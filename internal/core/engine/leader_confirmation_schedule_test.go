@@ -176,6 +176,26 @@ func TestAskingOnDemandDelaysNoWindow(t *testing.T) {
 	}
 }
 
+// A voter's silence must not be mistaken for a time in which it was not asked.
+func TestPauseOfLeaderThatAsksOnDemandDelaysNoWindow(t *testing.T) {
+	for pause := 100 * ms; pause <= 350*ms; pause += 50 * ms {
+		n := newDemandNet(t, 3, ms, time.Hour)
+		n.confirmed(1)
+		n.run(raftHeartbeat - n.now()%raftHeartbeat + ms)
+		n.cut[3] = true
+		began := n.now()
+
+		n.run(230 * ms)
+		for _, m := range n.members {
+			m.at += pause
+		}
+		n.untilWindow()
+		if took, latest := n.now()-began, max(230*ms+pause, time.Second/2)+4*requestEvery; took > latest {
+			t.Errorf("with a pause of %v, windows begin after %v, want at most %v", pause, took, latest)
+		}
+	}
+}
+
 func TestAskingOnDemandCausesNoNeedlessWindow(t *testing.T) {
 	for _, renewEvery := range []time.Duration{100 * ms, 450 * ms, 3 * time.Second} {
 		for phase := time.Duration(0); phase < 500*ms; phase += 23 * ms {

@@ -62,9 +62,10 @@ func (c *Confirmer) maxVoterSilence() time.Duration { return c.cfg.RaftTimeout /
 func (c *Confirmer) windowToRequest() time.Duration {
 	// While the leader asks on demand, raft's messages stand in for its requests.
 	askedAt := c.request.Time
-	if answeredAt, onDemand := c.asksOnDemand(); onDemand {
-		askedAt = answeredAt
+	if _, onDemand := c.asksOnDemand(); onDemand {
 		for _, p := range c.peers.all {
+			askedAt = max(askedAt, c.lastAnswer(p.id))
+
 			// The repetitions will not be in step with that answer, which could delay a window by one of them.
 			*c.windows.answered.of(p.id) = c.lastAnswer(p.id) - requestEvery
 		}
