@@ -25,26 +25,12 @@ type Reads struct {
 	*env
 	log *positions
 
-	// last is the newest question, and lastSent is true once a row has carried it.
-	//
-	// Invariant: a read waits for a question that no row had carried when the read began. That is
-	// last or, while nextAt is set, last+1.
-	last     uint64
-	lastSent bool
-	lastAt   time.Duration // when it was asked
-	nextAt   time.Duration // when the next question is due, or 0 if no read waits for it
-	answered uint64        // the newest question that a majority has answered; never decreases
-
-	// shared is true if the last read has joined another read's question.
-	shared bool
+	// questions counts a question as sent once a row has carried it.
+	questions sharing
 
 	// asLeader covers the writes that this member, as the leader, had committed or offered for early commit when a
-	// row first carried the question last. It is zero until then, and if the member did not lead then.
+	// row first carried the last question. It is zero until then, and if the member did not lead then.
 	asLeader leaderIndex
-
-	roundTrip time.Duration // smoothed time until an answer, at most maxQuorumWait
-	timed     uint64        // the question whose round trip is being measured, or 0
-	timedAt   time.Duration
 
 	// See ServeCounts.
 	quorumReads uint64
@@ -61,11 +47,6 @@ type voterAnswer struct {
 }
 
 const (
-	// questionsAtOnce is the maximum number of questions that are asked per round trip.
-	questionsAtOnce = 8
-	// maxGatherTime is how long a question waits for Reads.Ask. A busy member has an earlier deadline anyway,
-	// whereas a shorter time would set off its timer for questions that have long been asked.
-	maxGatherTime = 10 * time.Millisecond
 	// A majority may answer with an index that is never committed, because a new leader may
 	// truncate the log. A read therefore also asks raft after two round trips, limited to the range
 	// from minQuorumWait to maxQuorumWait.
@@ -95,7 +76,8 @@ type Read struct {
 	// caller should let the reads that are ready begin, and then call Reads.Ask.
 	Gathers bool
 
-	testsLeadership bool // see Reads.Begin
+	testsLeadership bool   // see Reads.Begin
+	others          uint64 // the number of further reads that it stands for; see SharedReads
 
 	majority uint64        // the majority's answer, or 0 if there is none yet
 	askAt    time.Duration // when to ask raft
@@ -185,18 +167,21 @@ func (q *Reads) Begin(now endpoint.Instant, testsLeadership bool) Read {
 	// then asked at the same time.
 	var wait time.Duration
 	if able == voters {
-		wait = min(max(2*q.roundTrip, minQuorumWait), maxQuorumWait)
+		wait = min(max(2*q.questions.roundTrip, minQuorumWait), maxQuorumWait)
 	}
 
 	q.log.markWaiting()
-	question, gathers := q.joinQuestion()
-	return Read{Question: question, Gathers: gathers, askAt: q.now + wait}
+	question, action := q.questions.join(q.now)
+	if action == askNow {
+		q.ask()
+	}
+	return Read{Question: question, Gathers: action == askAfterGathering, askAt: q.now + wait}
 }
 
 // Ask asks the question of a read for which Read.Gathers is true, unless it has been asked meanwhile.
 func (q *Reads) Ask(now endpoint.Instant, question uint64) {
 	q.begin(now)
-	if question > q.last {
+	if !q.questions.isAsked(question) {
 		q.ask()
 	}
 }
@@ -247,9 +232,9 @@ func (q *Reads) count(r *Read, byMajority bool) {
 	}
 
 	if byMajority {
-		q.quorumReads++
+		q.quorumReads += 1 + r.others
 	} else {
-		q.leaderReads++
+		q.leaderReads += 1 + r.others
 	}
 }
 
@@ -264,50 +249,9 @@ func (q *Reads) votersThatCanAnswer() int {
 	return able
 }
 
-// joinQuestion returns the question that a new read must wait for, and asks or schedules it if necessary. See
-// Read for gathers.
-func (q *Reads) joinQuestion() (question uint64, gathers bool) {
-	open := q.last != q.answered
-	earliest := q.lastAt + q.roundTrip/questionsAtOnce
-	busy := open || q.shared
-	q.shared = false
-
-	// A read must not share a question that has been sent, even if it is still open. Suppose that m2
-	// answers with index 7. While the answer travels, m1 and m2 commit entry 8, and the client that wrote
-	// it begins a read here, at m3, whose log also ends at 7. The answer would complete a majority for
-	// index 7, and the read would miss the write (invariant Q1).
-	switch {
-	case open && !q.lastSent:
-		// No peer has seen the question, so all its answers will be younger than this read.
-		q.shared = true
-		return q.last, false
-	case q.nextAt != 0:
-		q.shared = true
-		return q.last + 1, false
-	case open && q.now < earliest:
-		q.nextAt = earliest
-		return q.last + 1, false
-	case busy:
-		// Requests arrive in bursts. If the first of a burst asked at once, the others would need another question.
-		q.nextAt = q.now + maxGatherTime
-		return q.last + 1, true
-	}
-
-	q.ask()
-	return q.last, false
-}
-
 func (q *Reads) ask() {
-	q.last++
-	q.lastSent = false
+	q.questions.ask(q.now)
 	q.asLeader = leaderIndex{}
-	q.lastAt = q.now
-	q.nextAt = 0
-
-	if q.timed == 0 {
-		q.timed = q.last
-		q.timedAt = q.now
-	}
 	q.log.publish()
 
 	// A majority may answer without the leader, but not for long; see Begin.
@@ -317,15 +261,15 @@ func (q *Reads) ask() {
 }
 
 // question returns the question for the next row.
-func (q *Reads) question() uint64 { return q.last }
+func (q *Reads) question() uint64 { return q.questions.last }
 
 // questionSent records that a row carries the result of question. commit is the highest commit index that this
 // member has announced or received.
 func (q *Reads) questionSent(commit uint64) {
-	if q.lastSent {
+	if q.questions.lastSent {
 		return
 	}
-	q.lastSent = true
+	q.questions.lastSent = true
 
 	// The first entry of the term follows everything that earlier leaders have committed.
 	if q.log.isLeader() && q.log.isCurrent() {
@@ -334,7 +278,7 @@ func (q *Reads) questionSent(commit uint64) {
 	}
 }
 
-func (q *Reads) deadline() time.Duration { return cmp.Or(q.nextAt, never) }
+func (q *Reads) deadline() time.Duration { return q.questions.deadline() }
 
 func (q *Reads) advance() {
 	if q.now >= q.deadline() {
@@ -344,7 +288,7 @@ func (q *Reads) advance() {
 
 // maybeAnswer sets Output.Read if a majority has answered an open question.
 func (q *Reads) maybeAnswer() {
-	if q.last == q.answered || len(q.log.voters) == 0 {
+	if q.questions.last == q.questions.answered || len(q.log.voters) == 0 {
 		return
 	}
 
@@ -357,17 +301,13 @@ func (q *Reads) maybeAnswer() {
 	// An answer also holds for all earlier questions. Find the newest one that has a majority.
 	slices.SortFunc(answers, func(a, b voterAnswer) int { return cmp.Compare(b.question, a.question) })
 	question := answers[majority-1].question
-	if question <= q.answered {
+	if question <= q.questions.answered {
 		return
 	}
 
 	answers = slices.DeleteFunc(answers, func(a voterAnswer) bool { return a.question < question })
 	q.out.Read = ReadIndex{Question: question, Index: q.readIndex(answers, majority)}
-	q.answered = question
-	q.measureRoundTrip()
-
-	// No question is in flight, so ask the next one without waiting for the rate limit.
-	if q.nextAt != 0 && question == q.last {
+	if q.questions.answer(q.now, question) {
 		q.ask()
 	}
 }
@@ -393,7 +333,7 @@ func (q *Reads) readIndex(answers []voterAnswer, majority int) uint64 {
 func (q *Reads) collectAnswers() []voterAnswer {
 	q.answers = q.answers[:0]
 	if q.log.isCurrent() && q.log.knowsVotersOf(&q.log.disk) {
-		q.answers = append(q.answers, voterAnswer{question: q.last, term: q.log.disk.Term, index: q.log.disk.Index})
+		q.answers = append(q.answers, voterAnswer{question: q.questions.last, term: q.log.disk.Term, index: q.log.disk.Index})
 	}
 
 	for _, id := range q.log.voters {
@@ -418,18 +358,4 @@ func (q *Reads) collectAnswers() []voterAnswer {
 		}
 	}
 	return q.answers
-}
-
-func (q *Reads) measureRoundTrip() {
-	if q.timed == 0 || q.answered < q.timed {
-		return
-	}
-	q.timed = 0
-
-	// Limit the sample, because the answer may have been delayed by a link outage.
-	took := min(q.now-q.timedAt, maxQuorumWait)
-	if q.roundTrip == 0 {
-		q.roundTrip = took
-	}
-	q.roundTrip += (took - q.roundTrip) / 8
 }
