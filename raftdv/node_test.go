@@ -126,19 +126,22 @@ func TestRestartedSoleVoterDoesNotAnswerReadWithOldCommitIndex(t *testing.T) {
 		defer n.Stop()
 
 		// The read reaches raft while the Ready with the new leader's first entry is outstanding.
-		id, answer := n.reads.register()
-		for len(answer) == 0 {
+		var answers []raft.ReadState
+		for len(answers) == 0 {
 			rd := <-n.Ready()
 			save(m.storage, rd)
 			if len(rd.CommittedEntries) > 0 && rd.CommittedEntries[0].GetIndex() == 1 {
 				n.ApplyConfChange(&raftpb.ConfChange{NodeId: &m.id})
 			}
 			if rd.SoftState != nil && rd.RaftState == raft.StateLeader {
-				must(t, n.raft.ReadIndex(t.Context(), requestContext(id)))
+				must(t, n.ReadIndex(t.Context(), nil))
+				_, err := call(t.Context(), n.raft, func() any { n.advanceReads(); return nil })
+				must(t, err)
 			}
+			answers = rd.ReadStates
 			n.Advance()
 		}
-		if got := <-answer; got < written {
+		if got := answers[0].Index; got < written {
 			t.Errorf("the read index is %d, but a write at index %d had completed", got, written)
 		}
 		n.Stop()
@@ -247,21 +250,15 @@ func TestLeaderReadCoversWriteThatFollowerCommittedEarly(t *testing.T) {
 		poll.Until(t, "the follower has applied the write", func() bool { return follower.count("early") > 0 })
 		written := follower.appliedIndex()
 
-		id, control := leader.reads.register()
-		must(t, leader.raft.ReadIndex(t.Context(), requestContext(id)))
 		must(t, leader.ReadIndex(t.Context(), []byte("r")))
-		poll.Until(t, "the read has asked raft", func() bool {
-			leader.reads.mu.Lock()
-			defer leader.reads.mu.Unlock()
-			return len(leader.reads.asked) == 2
-		})
+		synctest.Wait()
+		if got := leader.Status().GetCommit(); got >= written {
+			t.Errorf("negative control: raft's own read index %d covers the write at index %d", got, written)
+		}
+
 		c.hold(nil)
 		if got := leader.awaitRead(t, "r"); got < written {
 			t.Errorf("the read index is %d, but a write at index %d had completed", got, written)
-		}
-		poll.Until(t, "raft answers the control read", func() bool { return len(control) > 0 })
-		if got := <-control; got >= written {
-			t.Errorf("negative control: raft's own read index %d covers the write at index %d", got, written)
 		}
 	})
 }

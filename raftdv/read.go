@@ -2,187 +2,116 @@ package raftdv
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"math/rand/v2"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/internal/base/chans"
-)
-
-const (
-	// maxReads limits the reads that have been requested and not yet delivered in a Ready.
-	maxReads = 1 << 16
-	// readRetryInterval is how long a read waits for an unchanged leader before it asks again.
-	readRetryInterval = 500 * time.Millisecond
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // ReadIndex requests a linearizable read. As with raft.Node.ReadIndex, it returns at once, and a
 // later Ready contains a ReadState whose RequestCtx equals rctx. The read may be served once the
 // program has applied the entries up to that ReadState's Index. ReadStates may arrive in any order.
 //
-// The request is repeated if it is lost or the leader changes, until the deadline of ctx or, if it
-// has none, for Config.RetryTimeout. It is answered at most once. ReadIndex returns an error if ctx
-// is done or the node has stopped, and [ErrBusy] if 65,536 reads are pending.
+// Reads that wait at the same time share a request, so the program need not batch them. The request
+// is repeated if it is lost or the leader changes, until the deadline of ctx or, if it has none, for
+// Config.RetryTimeout. A read is answered at most once. ReadIndex returns an error if ctx is done or
+// the node has stopped, and [ErrBusy] if 65,536 reads are pending.
 func (n *Node) ReadIndex(ctx context.Context, rctx []byte) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	if n.ctx.Err() != nil {
+		return n.Err()
+	}
 
 	// The read outlives this call, so it keeps neither ctx nor the caller's buffer.
-	deadline := n.retryDeadline(ctx)
-	rctx = slices.Clone(rctx)
-
-	r := &n.reads
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if err := n.Err(); err != nil {
-		return err
-	}
-	if r.pending == maxReads {
-		return fmt.Errorf("raftdv: %d reads are pending: %w", maxReads, ErrBusy)
+	timeout := n.cfg.RetryTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = time.Until(deadline)
 	}
 
-	r.pending++
-	r.wg.Go(func() {
-		ctx, cancel := context.WithDeadline(n.ctx, deadline)
-		defer cancel()
-
-		// Read returns when the committed entries that the node has seen suffice for the read. That
-		// covers entries that a follower has committed early, which raft's read index may not.
-		err := n.transport.Read(ctx, (*commits)(n), n.askRaft)
-		r.finish(raft.ReadState{Index: n.committed.Load(), RequestCtx: rctx}, err)
-	})
+	// A leader's program may rely on the read to find out that the member was replaced.
+	read := engine.SharedRead{Context: slices.Clone(rctx), TestsLeadership: n.leader.Load().self}
+	if !n.reads.Add(read, timeout) {
+		return fmt.Errorf("raftdv: %d reads are pending: %w", engine.MaxSharedReads, ErrBusy)
+	}
 	return nil
 }
 
-// askRaft obtains a read index from raft, and waits until the node has seen it committed.
+// askRaft obtains a read index from raft for the node's own use, and waits until the node has seen it committed.
 func (n *Node) askRaft(ctx context.Context) error {
-	id, answer := n.reads.register()
-	defer n.reads.unregister(id)
+	deadline := n.retryDeadline(ctx)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
 
-	for {
-		// Raft drops a request without notice, for example if there is no leader. Every repetition has
-		// the same ID, so a late answer to an earlier one counts.
-		l := n.leader.Load()
-		if l.id != raft.None {
-			if err := n.raft.ReadIndex(ctx, requestContext(id)); err != nil {
-				return err
-			}
-		}
-
-		select {
-		case index := <-answer:
-			if !chans.Await(ctx, n.reached.Wait(index)) {
-				return ctx.Err()
-			}
-			return nil
-		case <-l.changed:
-		case <-time.After(readRetryInterval):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	// The transport may call while it is being opened.
+	if !chans.Await(ctx, n.reads.opened) {
+		return ctx.Err()
 	}
+
+	done := make(chan struct{})
+	n.reads.Add(engine.SharedRead{TestsLeadership: true, Done: func() { close(done) }}, time.Until(deadline))
+	if !chans.Await(ctx, done) {
+		return ctx.Err()
+	}
+	return nil
 }
 
-func requestContext(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
-
-// commits is the view of a Node that transport.Read needs. An entry counts as applied once it is in
-// a Ready, because the program itself waits for the index of each ReadState.
-type commits Node
-
-func (c *commits) Lead() uint64                           { return c.leader.Load().id }
-func (c *commits) AppliedIndex() uint64                   { return c.committed.Load() }
-func (c *commits) ApplyWait(index uint64) <-chan struct{} { return c.reached.Wait(index) }
-
-// reads holds a Node's pending reads, each of which runs on its own goroutine.
+// reads holds a Node's pending reads. For them, an entry counts as applied once it is in a Ready, because the program
+// itself waits for the index of each ReadState.
 type reads struct {
-	finished chan struct{} // signaled when states is not empty
-	wg       sync.WaitGroup
-
-	mu      sync.Mutex // guards the fields below
-	pending int        // running reads, and those in states
-	states  []raft.ReadState
-	lastID  uint64
-	asked   map[uint64]chan uint64 // requests to raft, by ID
+	*transport.SharedReads
+	opened chan struct{} // closed once SharedReads is set
+	due    chan struct{} // signaled when Node.run must advance the reads, or deliver the finished ones
+	posted atomic.Bool   // the inbox has a call that advances them
 }
 
 func (r *reads) init() {
-	r.finished = make(chan struct{}, 1)
-	r.asked = map[uint64]chan uint64{}
-	r.lastID = rand.Uint64() // The leader may still answer the requests of an earlier process.
+	r.opened = make(chan struct{})
+	r.due = make(chan struct{}, 1)
 }
 
-// register returns the ID for a request to raft, and the channel that receives the read index.
-func (r *reads) register() (id uint64, answer chan uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// openReads must be called between opening the transport and starting Node.run.
+func (n *Node) openReads() {
+	r := &n.reads
+	advance := func() {
+		r.posted.Store(false)
+		n.advanceReads()
+	}
 
-	r.lastID++
-	answer = make(chan uint64, 1)
-	r.asked[r.lastID] = answer
-	return r.lastID, answer
-}
+	r.SharedReads = n.transport.ShareReads(func() {
+		chans.Signal(r.due)
 
-func (r *reads) unregister(id uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.asked, id)
-}
-
-// answer passes raft's read indexes to the reads that asked for them.
-func (r *reads) answer(states []raft.ReadState) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	for _, s := range states {
-		if len(s.RequestCtx) != 8 {
-			continue
+		// A request to raft can leave only with the next Ready, but a quorum's question need not wait for the program.
+		if n.cfg.QuorumReads && !r.posted.Swap(true) {
+			n.raft.inbox.post(advance)
 		}
+	})
+	close(r.opened)
+}
 
-		// A repeated request may be answered twice. Only the first answer is sent, so c has room.
-		id := binary.BigEndian.Uint64(s.RequestCtx)
-		if c := r.asked[id]; c != nil {
-			c <- s.Index
-			delete(r.asked, id)
-		}
+// advanceReads begins and continues the reads that are due. Only Node.run may call it.
+func (n *Node) advanceReads() {
+	n.requestReadIndex(n.reads.Advance(n.committed.Load()))
+	if n.reads.HasFinished() {
+		chans.Signal(n.reads.due)
 	}
 }
 
-// finish queues s for the program, or abandons the read if err is not nil.
-func (r *reads) finish(s raft.ReadState, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if err != nil {
-		r.pending--
-		return
-	}
-
-	r.states = append(r.states, s)
-	chans.Signal(r.finished)
+// observeReads finishes the reads for which rd has the answer or the entries, so that they are delivered with it.
+func (n *Node) observeReads(rd *raft.Ready) {
+	n.requestReadIndex(n.reads.Ready(rd, n.committed.Load()))
 }
 
-// take removes and returns the finished reads.
-func (r *reads) take() []raft.ReadState {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	states := r.states
-	r.states = nil
-	r.pending -= len(states)
-	return states
-}
-
-// wait waits for the goroutines of all reads. The node's context must be done.
-func (r *reads) wait() {
-	r.mu.Lock() // No read starts after this, because ReadIndex checks the context under the lock.
-	running := r.pending > 0
-	r.mu.Unlock()
-
-	if running {
-		r.wg.Wait()
+// requestReadIndex makes a request, unless that is nil. Without a leader, it is made again after the next SoftState.
+func (n *Node) requestReadIndex(request []byte) {
+	if request != nil && n.leader.Load().id != raft.None {
+		n.raft.rn.ReadIndex(request)
 	}
 }

@@ -71,12 +71,14 @@ func checkStored(s raft.Storage, rd *raft.Ready) error {
 // run runs raft, and passes its Readys to the program, one at a time, until the node stops.
 func (n *Node) run() {
 	defer chans.Drain(n.ready)
+	defer n.reads.Stop()
 	defer n.send(nil) // The program may have acknowledged a commit that the followers do not know of.
 
 	for n.ctx.Err() == nil {
 		wakeFor := forAppend
 		var deadline <-chan time.Time
 
+		n.advanceReads()
 		held := n.pacer.prepare(n.raft)
 		if n.raft.rn.HasReady() {
 			if err := n.handle(new(n.raft.rn.Ready())); err != nil {
@@ -96,8 +98,8 @@ func (n *Node) run() {
 		select {
 		case <-n.raft.inbox.listen(wakeFor):
 		case <-deadline:
-		case <-n.reads.finished:
-			// Raft may be idle, so the reads get a Ready of their own.
+		case <-n.reads.due:
+			// Raft may be idle, so finished reads get a Ready of their own.
 			err = n.deliver(raft.Ready{})
 		case <-n.outbox.filled:
 			err = n.deliver(raft.Ready{})
@@ -218,14 +220,14 @@ func (n *Node) observe(rd *raft.Ready) {
 	}
 
 	if !raft.IsEmptySnap(rd.Snapshot) {
-		n.commit(rd.Snapshot.GetMetadata().GetIndex())
+		n.committed.Store(rd.Snapshot.GetMetadata().GetIndex())
 	}
 	if k := len(rd.CommittedEntries); k > 0 {
-		n.commit(rd.CommittedEntries[k-1].GetIndex())
+		n.committed.Store(rd.CommittedEntries[k-1].GetIndex())
 	}
 
 	n.raiseReadIndexes(rd)
-	n.reads.answer(rd.ReadStates)
+	n.observeReads(rd)
 }
 
 // observeLeader records the SoftState of rd, and wakes the requests that wait for a change of leader.
@@ -282,16 +284,10 @@ func (n *Node) raiseReadIndexes(rd *raft.Ready) {
 	}
 }
 
-// commit records that the entries up to index are committed, and wakes the reads that wait for them.
-func (n *Node) commit(index uint64) {
-	n.committed.Store(index)
-	n.reached.Trigger(index)
-}
-
 // deliver adds the finished reads and the outbox to rd, passes it to the program unless it is empty, and
 // waits for Advance.
 func (n *Node) deliver(rd raft.Ready) error {
-	rd.ReadStates = n.reads.take()
+	rd.ReadStates = n.reads.Take()
 	rd.Messages = n.outbox.take()
 	if isEmpty(&rd) {
 		return nil
@@ -302,7 +298,7 @@ func (n *Node) deliver(rd raft.Ready) error {
 
 	// The channel has room, because Advance has checked that the last Ready was received.
 	n.offering.Lock()
-	n.outstanding = &rd
+	n.outstanding = new(rd)
 	n.ready <- rd
 	n.offering.Unlock()
 

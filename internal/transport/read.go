@@ -25,7 +25,8 @@ type StateMachine interface {
 type quorumReads struct {
 	*env
 	driver  *driver
-	waiting []*reader // guarded by driver.mu
+	waiting []*reader    // guarded by driver.mu
+	shared  *SharedReads // nil unless ShareReads was called; guarded by driver.mu
 }
 
 // A reader is the state of one pending call of Transport.Read.
@@ -187,6 +188,9 @@ func (q *quorumReads) end(r *reader) {
 func (q *quorumReads) answer(a engine.ReadIndex) {
 	if a.Question == 0 {
 		return
+	}
+	if q.shared != nil {
+		q.shared.majority(a)
 	}
 
 	q.waiting = slices.DeleteFunc(q.waiting, func(r *reader) bool {
