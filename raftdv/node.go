@@ -56,7 +56,6 @@ type Node struct {
 	leader    atomic.Pointer[leadership]
 	term      atomic.Uint64 // of the last HardState in any Ready
 	committed atomic.Uint64 // index of the last committed entry or snapshot in any Ready
-	reached   wait.WaitTime // triggered with committed
 	ledFrom   uint64        // index of the first entry of this member's term, or 0 unless it leads
 
 	configured  wait.WaitTime // triggered with committed once the changes up to it are applied
@@ -119,7 +118,6 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, bootstrap bool) (*Node
 		ready:     make(chan raft.Ready, 1),
 		advanced:  make(chan struct{}, 1),
 		snapshots: snapshots{received: make(chan receivedSnapshot)},
-		reached:   wait.NewTimeList(),
 
 		configured: wait.NewTimeList(),
 		readmitted: make(chan struct{}, 1),
@@ -145,6 +143,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, bootstrap bool) (*Node
 		return nil, err
 	}
 
+	n.openReads()
 	n.wg.Go(n.run)
 	n.wg.Go(n.reviewReadmissions)
 	go n.supervise(failures)
@@ -174,7 +173,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, bootstrap bool, failures c
 	}
 
 	// No Ready will contain the entries that are already applied, so nothing may wait for them.
-	n.commit(pos.applied)
+	n.committed.Store(pos.applied)
 	n.configured.Trigger(pos.applied)
 
 	// The transport comes last, because it passes messages to raft as soon as it is open.
@@ -293,7 +292,6 @@ func (n *Node) supervise(failures <-chan error) {
 
 // release stops whatever open has started. n.ctx must be done.
 func (n *Node) release() {
-	n.reads.wait()
 	n.wg.Wait()
 
 	// The directory stays locked for as long as the transport may write to it.

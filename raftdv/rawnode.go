@@ -251,10 +251,6 @@ func (r *rawNode) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) 
 	})
 }
 
-func (r *rawNode) ReadIndex(ctx context.Context, rctx []byte) error {
-	return r.inbox.add(ctx, input{f: func() { r.rn.ReadIndex(rctx) }}, atOnce)
-}
-
 func (r *rawNode) Campaign(ctx context.Context) error {
 	return r.inbox.add(ctx, input{f: func() { _ = r.rn.Campaign() }}, atOnce)
 }
