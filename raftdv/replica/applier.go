@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"sync/atomic"
@@ -264,20 +263,4 @@ func (a *applier[R]) commit() error {
 	err := commit(a.durable, a.at)
 	a.batchTime = min(max(commitShare*time.Since(began), minBatchTime), maxBatchTime)
 	return err
-}
-
-// awaitApplied waits until the state machine has reached index.
-func (r *Replica[R]) awaitApplied(ctx context.Context, index uint64) error {
-	if r.backlog.applied.Load() >= index {
-		return nil
-	}
-
-	select {
-	case <-r.backlog.reached.Wait(index):
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("replica: wait for the state machine, which is %s: %w", r.applier.describe(), ctx.Err())
-	case <-r.ctx.Done():
-		return r.Err()
-	}
 }

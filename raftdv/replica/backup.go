@@ -31,7 +31,7 @@ func (r *Replica[R]) backup(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := r.awaitApplied(ctx, index); err != nil {
+	if err := r.awaitApplied(ctx, index, nil); err != nil {
 		return err
 	}
 

@@ -54,7 +54,7 @@
 //   - 64 MiB of committed entries wait for this member's state machine, and half of them do not leave in a second;
 //   - the leader's state machine, or those of so many voters that no majority remains, have been 32 MiB behind for a
 //     second;
-//   - 65,536 calls wait at this member, or 256 MiB of commands at the leader for their commit.
+//   - 65,536 proposals wait at this member, or 256 MiB of commands at the leader for their commit.
 //
 // A follower whose 64 MiB are full takes no entries until half are applied, and may then need a snapshot. An entry
 // counts as its command and 128 bytes. A member's memory holds these entries:

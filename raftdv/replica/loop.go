@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"slices"
 	"time"
@@ -90,9 +89,7 @@ func (r *Replica[R]) handle(rd *raft.Ready) error {
 	}
 
 	// The Node delivers a ReadState no earlier than the entries up to its index.
-	for _, s := range rd.ReadStates {
-		r.requests.complete(binary.LittleEndian.Uint64(s.RequestCtx), outcome[R]{index: s.Index})
-	}
+	r.readers.answer(rd.ReadStates)
 	r.node.Advance()
 	return nil
 }

@@ -3,7 +3,6 @@ package replica
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
@@ -75,56 +74,9 @@ func (r *Replica[R]) propose(ctx context.Context, term uint64, command []byte) (
 	return o.result, o.writeError()
 }
 
-// Read calls read once this member's state reflects every command whose Propose had returned, at any member, before the
-// call. It writes nothing to the log. If Read returns an error, it has not called read.
-//
-// The state does not change while read runs, so read should be quick, and must not call the replica. It may run
-// concurrently with other reads.
-func (r *Replica[R]) Read(ctx context.Context, read func()) error {
-	ctx, cancel := r.withDeadline(ctx)
-	defer cancel()
-
-	index, err := r.readIndex(ctx)
-	if err != nil {
-		return err
-	}
-	if err := r.awaitApplied(ctx, index); err != nil {
-		return err
-	}
-	return r.ReadLocal(ctx, read)
-}
-
-// ReadLocal is like [Replica.Read], but needs no other member. The state reflects every command whose Propose has
-// returned at this replica, and may lack any others. After a restart, it can be older than one that was read before.
-func (r *Replica[R]) ReadLocal(ctx context.Context, read func()) error {
-	if !r.access.TryAcquire(1) {
-		ctx, cancel := r.withDeadline(ctx)
-		defer cancel()
-		if err := r.access.Acquire(ctx, 1); err != nil {
-			return fmt.Errorf("replica: wait for the state machine, which is %s: %w", r.applier.describe(), err)
-		}
-	}
-	defer r.access.Release(1)
-
-	if err := r.Err(); err != nil {
-		return err
-	}
-	read()
-	return nil
-}
-
-// readIndex returns an index that covers all that was committed before the call, once the loop has reached it.
-func (r *Replica[R]) readIndex(ctx context.Context) (uint64, error) {
-	o := r.request(ctx, 0, func(ctx context.Context, id uint64) error {
-		return r.node.ReadIndex(ctx, binary.LittleEndian.AppendUint64(nil, id))
-	})
-	return o.index, o.err
-}
-
 // An outcome is the end of a request.
 type outcome[R any] struct {
-	result  R      // of a command
-	index   uint64 // of a read
+	result  R // of a command
 	err     error
 	unknown bool // the request may take effect despite err
 }

@@ -34,6 +34,7 @@ type Replica[R any] struct {
 	watchdog  watchdog
 
 	requests  requests[R]
+	readers   readers
 	admission admission
 	// access is a readers-writer lock for the state machine, for which a read can give up waiting.
 	access *semaphore.Weighted
@@ -64,6 +65,7 @@ func Open[R any](cfg Config, machine StateMachine[R]) (*Replica[R], error) {
 	}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 	r.requests.init()
+	r.readers.timeout = r.cfg.RetryTimeout
 
 	if err := r.open(machine); err != nil {
 		r.cancel(err)
@@ -129,6 +131,7 @@ func (r *Replica[R]) serve() {
 		r.fail(err)
 	}
 	r.requests.stop(r.Err())
+	r.readers.stop(r.Err())
 	r.node.Stop()
 	if r.cfg.Registerer != nil {
 		r.cfg.Registerer.Unregister(r.metrics)
