@@ -106,6 +106,8 @@ type hooks struct {
 
 	// delay returns the one-way delay between two members in the absence of faults.
 	delay func(a, b *member) time.Duration
+	// sharedReads makes the members share their reads in every seed, and wraps the queue of each.
+	sharedReads func(readQueue) readQueue
 	// think replaces the mean time between two calls of a client.
 	think time.Duration
 	// clients replaces the number of clients.
