@@ -32,6 +32,9 @@ func (r *read) context() []byte {
 func (n *node) read(call *call) bool {
 	// Half of a leader's reads stand for those of etcd's server, and the others for those of its clients.
 	testsLeadership := n.leads && call.number%2 == 0
+	if s := n.shared(); s != nil {
+		return s.add(call, testsLeadership)
+	}
 
 	r := &read{Read: n.eng.BeginRead(n.instant(), testsLeadership), call: call}
 	isRepeated := n.options.Retries && n.c.cfg.hasFastFollowers()
@@ -44,7 +47,7 @@ func (n *node) read(call *call) bool {
 	}
 
 	if r.Gathers {
-		n.gather(r)
+		n.gather(call, func() { n.features.Reads.Ask(n.instant(), r.Question) })
 	}
 
 	n.reads = append(n.reads, r)
@@ -53,22 +56,25 @@ func (n *node) read(call *call) bool {
 	return true
 }
 
-// gather asks the question of r soon, but now and then so late that the engine has asked it first.
-func (n *node) gather(r *read) {
+// gather calls ask for a get soon, but now and then so late that its question has been asked already.
+func (n *node) gather(get *call, ask func()) {
 	n.c.report.GatheredReads++
 
 	delay := 100 * time.Microsecond
-	if r.call.number%16 == 0 {
+	if get.number%16 == 0 {
 		delay = 20 * time.Millisecond
 	}
 	n.sim.After(delay, func() {
-		n.features.Reads.Ask(n.instant(), r.Question)
+		ask()
 		n.settle()
 	})
 }
 
 // readStates passes raft's read indexes to the reads that requested them.
 func (n *node) readStates(states []raft.ReadState) {
+	if s := n.shared(); s != nil {
+		s.ready(states)
+	}
 	for _, rs := range states {
 		i := slices.IndexFunc(n.reads, func(r *read) bool {
 			return r.tries > 0 && string(r.context()) == string(rs.RequestCtx)
@@ -86,6 +92,9 @@ func (n *node) readStates(states []raft.ReadState) {
 
 // majority applies the result of a quorum read to the reads that wait for it.
 func (n *node) majority(answer engine.ReadIndex) {
+	if s := n.shared(); s != nil {
+		s.majority(answer)
+	}
 	for _, r := range n.reads {
 		if r.Question != 0 && r.Question <= answer.Question {
 			r.Majority(answer.Index)
@@ -96,6 +105,9 @@ func (n *node) majority(answer engine.ReadIndex) {
 
 // stepReads advances all pending reads and completes those that are ready.
 func (n *node) stepReads() {
+	if s := n.shared(); s != nil {
+		s.step()
+	}
 	if len(n.reads) == 0 {
 		return
 	}
