@@ -69,6 +69,14 @@ func (r *Replica[R]) handle(rd *raft.Ready) error {
 	early := appliesBeforeWrite(rd)
 	r.handOff(rd.CommittedEntries[:early])
 
+	// The Node delivers a ReadState no earlier than the entries up to its index. If all of those have been passed on,
+	// the read need not wait for the write.
+	reads := rd.ReadStates
+	if early == len(rd.CommittedEntries) && raft.IsEmptySnap(rd.Snapshot) {
+		r.readers.answer(reads)
+		reads = nil
+	}
+
 	if err := r.storage.save(rd); err != nil {
 		return err
 	}
@@ -88,8 +96,7 @@ func (r *Replica[R]) handle(rd *raft.Ready) error {
 		r.watchdog.wake()
 	}
 
-	// The Node delivers a ReadState no earlier than the entries up to its index.
-	r.readers.answer(rd.ReadStates)
+	r.readers.answer(reads)
 	r.node.Advance()
 	return nil
 }

@@ -1,9 +1,11 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -18,6 +20,8 @@ const (
 	maxReads = 1 << 16
 	// minSweepInterval is the least time between two searches for reads whose default deadline has passed.
 	minSweepInterval = 10 * time.Millisecond
+	// readEnded takes the place of a read index at the default deadline, and when the replica stops.
+	readEnded = math.MaxUint64
 )
 
 // Read calls read once this member's state reflects every command whose Propose had returned, at any member, before the
@@ -34,7 +38,7 @@ func (r *Replica[R]) Read(ctx context.Context, read func()) error {
 
 	index, err := r.awaitIndex(ctx, w)
 	if err == nil {
-		err = r.awaitApplied(ctx, index, w.ended)
+		err = r.awaitApplied(ctx, index, w.events)
 	}
 	r.readers.remove(w)
 	if err != nil {
@@ -95,25 +99,19 @@ func (r *Replica[R]) awaitIndex(ctx context.Context, w *reader) (uint64, error) 
 	}
 
 	select {
-	case index := <-w.index:
+	case index := <-w.events:
+		if index == readEnded {
+			return 0, r.explainTimeout(cmp.Or(r.Err(), context.DeadlineExceeded))
+		}
 		return index, nil
-	case <-w.ended:
-		return 0, r.explainTimeout(r.whyEnded())
 	case <-ctx.Done():
 		return 0, r.explainTimeout(ctx.Err())
 	}
 }
 
-// whyEnded returns the error of a read whose reader.ended was signaled.
-func (r *Replica[R]) whyEnded() error {
-	if err := r.Err(); err != nil {
-		return err
-	}
-	return context.DeadlineExceeded
-}
-
-// awaitApplied waits until the state machine has reached index. ended is that of a reader, or nil.
-func (r *Replica[R]) awaitApplied(ctx context.Context, index uint64, ended <-chan struct{}) error {
+// awaitApplied waits until the state machine has reached index. ended is nil, or the events of a reader that
+// has its index.
+func (r *Replica[R]) awaitApplied(ctx context.Context, index uint64, ended <-chan uint64) error {
 	if r.backlog.applied.Load() >= index {
 		return nil
 	}
@@ -141,18 +139,19 @@ func (r *Replica[R]) applierIsLate(err error) error {
 type reader struct {
 	// id is the reader's position in readers.all, plus maxReads for each earlier use.
 	id uint64
+	mu sync.Mutex // guards id against changes
 	// deadline is zero unless the reader is in use for a context without one.
 	deadline time.Time
 
-	index chan uint64   // receives the read index
-	ended chan struct{} // signaled at the deadline, and when the replica stops
+	// events receives the read index, and readEnded. One channel makes the wait cheaper.
+	events chan uint64
 }
 
 // readers holds the reads that wait at this member. One timer serves all their default deadlines.
 type readers struct {
 	timeout time.Duration
 
-	mu    sync.Mutex // guards the fields below, and the readers' IDs and deadlines against changes
+	mu    sync.Mutex // guards the fields below, and the readers' deadlines against changes
 	all   []*reader
 	free  []*reader
 	timer *time.Timer // nil until it is needed
@@ -182,7 +181,7 @@ func (q *readers) add(ctx context.Context) (*reader, error) {
 		w = q.free[last]
 		q.free = q.free[:last]
 	case len(q.all) < maxReads:
-		w = &reader{id: uint64(len(q.all)), index: make(chan uint64, 1), ended: make(chan struct{}, 1)}
+		w = &reader{id: uint64(len(q.all)), events: make(chan uint64, 2)}
 		q.all = append(q.all, w)
 	default:
 		return nil, fmt.Errorf("replica: %d reads are waiting, so try again later: %w", maxReads, raftdv.ErrBusy)
@@ -197,26 +196,38 @@ func (q *readers) add(ctx context.Context) (*reader, error) {
 
 // remove frees w. A late answer no longer reaches it, because its ID changes.
 func (q *readers) remove(w *reader) {
+	w.mu.Lock()
+	w.id += maxReads
+	w.mu.Unlock()
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
-
-	w.id += maxReads
 	w.deadline = time.Time{}
-	chans.Drain(w.index)
-	chans.Drain(w.ended)
+	for len(w.events) > 0 {
+		<-w.events
+	}
 	q.free = append(q.free, w)
 }
 
 // answer passes the Node's read indexes to the readers that still wait for them.
 func (q *readers) answer(states []raft.ReadState) {
+	if len(states) == 0 {
+		return
+	}
+
+	// The first readers to wake need mu while the others are still being answered.
 	q.mu.Lock()
-	defer q.mu.Unlock()
+	all := q.all
+	q.mu.Unlock()
 
 	for _, s := range states {
 		id := binary.LittleEndian.Uint64(s.RequestCtx)
-		if w := q.all[id%maxReads]; w.id == id {
-			w.index <- s.Index // This cannot block, because the Node answers each read at most once.
+		w := all[id%maxReads]
+		w.mu.Lock()
+		if w.id == id {
+			chans.Offer(w.events, s.Index) // If there is no room, the read has ended.
 		}
+		w.mu.Unlock()
 	}
 }
 
@@ -242,7 +253,7 @@ func (q *readers) sweep() {
 		switch {
 		case w.deadline.IsZero():
 		case !now.Before(w.deadline):
-			chans.Signal(w.ended)
+			chans.Offer(w.events, readEnded)
 		case next.IsZero() || w.deadline.Before(next):
 			next = w.deadline
 		}
@@ -260,7 +271,7 @@ func (q *readers) stop(err error) {
 
 	q.err = err
 	for _, w := range q.all {
-		chans.Signal(w.ended)
+		chans.Offer(w.events, readEnded)
 	}
 	if q.timer != nil {
 		q.timer.Stop()

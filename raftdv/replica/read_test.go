@@ -27,7 +27,7 @@ func TestReadIgnoresTheAnswerToAnAbandonedOne(t *testing.T) {
 	next, err := q.add(ctx)
 	must(t, err)
 	q.answer(late)
-	if len(next.index) > 0 {
+	if len(next.events) > 0 {
 		t.Error("a read has taken the answer to an earlier one")
 	}
 }
