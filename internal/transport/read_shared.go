@@ -13,8 +13,12 @@ import (
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// unarmed is the value of SharedReads.timerAt while the timer is not set.
-const unarmed = time.Duration(math.MaxInt64)
+const (
+	// maxGatherYields limits how often the first read of a burst lets other goroutines run while more reads join it.
+	maxGatherYields = 8
+	// unarmed is the value of SharedReads.timerAt while the timer is not set.
+	unarmed = time.Duration(math.MaxInt64)
+)
 
 // SharedReads runs an engine.SharedReads for a program that runs raft on a goroutine of its own, and takes the place
 // of Transport.Read. Any goroutine may call Add. The other methods are for raft's goroutine.
@@ -61,15 +65,28 @@ func (s *SharedReads) Add(r engine.SharedRead, timeout time.Duration) bool {
 	s.scheduleAndUnlock(now)
 
 	if gathers != 0 {
-		// The reads that are ready to run can join the batch meanwhile. If there are none, this returns at once.
-		runtime.Gosched()
-
-		now = s.now()
-		s.mu.Lock()
-		s.queue.Gathered(now, gathers)
-		s.scheduleAndUnlock(now)
+		s.gather(gathers)
 	}
 	return ok
+}
+
+// gather lets the reads that are ready to run join a batch, and then makes it due. If there are none, it returns at once.
+func (s *SharedReads) gather(batch uint64) {
+	for yields, joined := 1, 1; ; yields++ {
+		runtime.Gosched()
+
+		s.mu.Lock()
+		before := joined
+		joined = s.queue.Gathering(batch)
+		if joined <= before || yields == maxGatherYields {
+			break
+		}
+		s.mu.Unlock()
+	}
+
+	now := s.now()
+	s.queue.Gathered(now, batch)
+	s.scheduleAndUnlock(now)
 }
 
 // scheduleAndUnlock arranges for a call of wake at the queue's deadline, and unlocks mu. The timer is never postponed,

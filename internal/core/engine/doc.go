@@ -35,7 +35,7 @@
 //  5. Call Observe and Advance no later than Deadline.
 //  6. With Config.QuorumReads or Config.EarlyCommit, call Stored after a Ready is on disk and
 //     before its responses are sent. Call Configured when a configuration is applied, and also
-//     periodically. Serve all linearizable reads through Reads.Begin and Reads.Step, and delay every
+//     periodically. Serve all linearizable reads through Reads or SharedReads, and delay every
 //     other response that must be current until Reads.Floor is applied. To acknowledge only what a
 //     leader has committed, delay the answers to the writes in Output.Unannounced.
 //  7. Pass the messages in Output.Raft to raft before any others. While messages from a peer are

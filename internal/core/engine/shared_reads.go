@@ -114,6 +114,14 @@ func (q *SharedReads) Add(now time.Duration, r SharedRead) (gathers uint64, ok b
 	return gathers, true
 }
 
+// Gathering returns the number of reads in the batch for which Add has returned gathers, or 0 once that is due.
+func (q *SharedReads) Gathering(gathers uint64) int {
+	if q.batches.isAsked(gathers) {
+		return 0
+	}
+	return len(q.next.reads)
+}
+
 // Gathered makes the batch due for which Add has returned gathers, unless that has happened meanwhile.
 func (q *SharedReads) Gathered(now time.Duration, gathers uint64) {
 	if !q.batches.isAsked(gathers) {
