@@ -32,11 +32,39 @@ var RaftMetrics = []measure.Metric{
 	{Name: "wire_bytes_per_commit"},
 }
 
+// readMetrics and recoveryMetrics replace RaftMetrics in the rows with those loads.
+var (
+	readMetrics = []measure.Metric{
+		{Name: "reads_per_s", Title: "Linearizable reads per second"},
+		{Name: "p50_us", Title: "Median time of a read", Less: true},
+		{Name: "p99_us", Title: "99th percentile of the time of a read", Less: true},
+		{Name: "cpu_us", Title: "CPU time of a read", Less: true},
+	}
+	recoveryMetrics = []measure.Metric{
+		{Name: "recovery_ms", Title: "Time until a restarted member is up to date", Less: true},
+		{Name: "cpu_us", Title: "CPU time of that member", Less: true},
+	}
+)
+
+func (c raftCell) metrics() []measure.Metric {
+	switch {
+	case c.load == LoadReads:
+		return readMetrics
+	case isRecovery(c.load):
+		return recoveryMetrics
+	}
+	return RaftMetrics
+}
+
 // Estimate returns the approximate running time of RunRaft.
 func (c RaftConfig) Estimate() (total time.Duration) {
 	for _, cell := range c.raftCells() {
 		turns := c.Pairs * (len(cell.usable(c.Systems)) + len(cell.usable(c.Peers)))
-		total += time.Duration(turns)*c.Duration + raftOpenTime
+		turn := c.Duration
+		if isRecovery(cell.load) {
+			turn = recoveryTime
+		}
+		total += time.Duration(turns)*turn + raftOpenTime
 	}
 	return total
 }
@@ -68,7 +96,7 @@ type raftComparison struct {
 // A contender is one of the compared systems, with its running group.
 type contender struct {
 	measure.System
-	group *raftGroup // nil after a measurement that must be repeated
+	group *raftGroup // nil after a recovery, and after a measurement that must be repeated
 }
 
 func (c *raftComparison) run(ctx context.Context) (results []measure.Result, err error) {
@@ -116,9 +144,18 @@ func (s *contender) close() error {
 // takeTurn adds one measurement to s. It repeats a disturbed one with a new group.
 func (c *raftComparison) takeTurn(ctx context.Context, s *contender) error {
 	for {
+		if s.group == nil {
+			if err := c.open(ctx, s); err != nil {
+				return err
+			}
+		}
+
 		n, err := s.group.measure(ctx, c.cfg.Duration)
 		if err == nil {
 			s.Pairs = append(s.Pairs, n)
+			if isRecovery(c.cell.load) {
+				return s.close()
+			}
 			return nil
 		}
 		if !errors.Is(err, errDisturbed) {
@@ -134,9 +171,6 @@ func (c *raftComparison) takeTurn(ctx context.Context, s *contender) error {
 		if err := s.close(); err != nil {
 			return err
 		}
-		if err := c.open(ctx, s); err != nil {
-			return err
-		}
 	}
 }
 
@@ -146,6 +180,6 @@ func (c *raftComparison) result(ours, peer *contender) measure.Result {
 		r.Name += fmt.Sprintf(", %s against %s", ours.Name, peer.Name)
 	}
 	r.Setting["repeats"] = c.repeats
-	r.Compare(RaftMetrics, &ours.System, &peer.System)
+	r.Compare(c.cell.metrics(), &ours.System, &peer.System)
 	return r
 }

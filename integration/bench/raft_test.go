@@ -112,6 +112,28 @@ func TestEverySystemIsComparedWithEveryPeerOnEmulatedDisksAndLinks(t *testing.T)
 	}
 }
 
+func TestReplicaAndHashicorpHaveReadsAndRecoveries(t *testing.T) {
+	testenv.Require(t, testenv.SlowDisks()...)
+	for row, metric := range map[string]string{
+		"read-64": "reads_per_s", "restart": "recovery_ms", "catch-up": "recovery_ms", "snapshot": "recovery_ms",
+	} {
+		t.Run(row, func(t *testing.T) {
+			cfg := shortRaft(t)
+			cfg.Systems = []string{"node", "replica"}
+			cfg.Peers = RaftPeers()
+			cfg.Rows = []string{row}
+
+			var results []measure.Result
+			if err := RunRaft(t.Context(), cfg, func(r measure.Result) { results = append(results, r) }); err != nil {
+				t.Fatal(err)
+			}
+			if len(results) != 1 || results[0].Ours[metric] <= 0 || results[0].Base[metric] <= 0 {
+				t.Errorf("got %+v, want one comparison of %s", results, metric)
+			}
+		})
+	}
+}
+
 func TestArrivalsAtAFollowerAreMeasuredWithoutPeersThatRefuseThem(t *testing.T) {
 	cfg := shortRaft(t)
 	cfg.Systems = []string{"node"}
@@ -226,10 +248,10 @@ func TestRaftConfigListsAllErrors(t *testing.T) {
 func TestEveryRowIsOneValidCell(t *testing.T) {
 	for _, row := range RaftRows {
 		cfg := shortRaft(t)
-		if got := slices.Contains(cfg.AllRows(), row.Name); got == row.bolt {
+		if got := slices.Contains(cfg.AllRows(), row.Name); got == row.needsMachine() {
 			t.Errorf("%s is among all rows for %v: %v", row.Name, cfg.Systems, got)
 		}
-		if row.bolt {
+		if row.needsMachine() {
 			cfg.Systems = []string{"replica"}
 			cfg.Peers = []string{"hashicorp"}
 		}

@@ -17,6 +17,7 @@ const maxLatencies = 1 << 18
 type client struct {
 	id        int
 	seq       uint64         // of the latest acknowledged proposal
+	reads     atomic.Uint64  // the number of its finished reads
 	appliedAt chan time.Time // capacity 1
 	latencies measure.Values // in microseconds
 }
@@ -27,6 +28,7 @@ type raftLoad struct {
 	member  *raftMember
 	leader  leadership // at the start of the load
 	fail    func(error)
+	reads   bool // whether the clients read instead of proposing
 	filler  []byte
 	clients []*client
 	turns   uint64
@@ -38,7 +40,7 @@ type raftLoad struct {
 }
 
 func newRaftLoad(member *raftMember, env *raftEnv) *raftLoad {
-	l := &raftLoad{member: member, fail: env.fail, filler: make([]byte, env.Size)}
+	l := &raftLoad{member: member, fail: env.fail, reads: env.Load == LoadReads, filler: make([]byte, env.Size)}
 	rand.Read(l.filler)
 	for id := range env.Clients {
 		l.clients = append(l.clients, &client{id: id, appliedAt: make(chan time.Time, 1)})
@@ -46,8 +48,9 @@ func newRaftLoad(member *raftMember, env *raftEnv) *raftLoad {
 	return l
 }
 
-// start makes the clients propose until stopping is set. If rate is 0, each proposes again as soon as it can.
-func (l *raftLoad) start(rate int) {
+// start makes the clients propose until stopping is set, or until they have made count proposals unless that is 0.
+// If rate is 0, each proposes again as soon as it can.
+func (l *raftLoad) start(rate, count int) {
 	l.turns++
 	l.leader = l.member.leadership()
 	for _, flag := range []*atomic.Bool{&l.recording, &l.recorded, &l.stopping, &l.idle} {
@@ -56,6 +59,10 @@ func (l *raftLoad) start(rate int) {
 
 	var running sync.WaitGroup
 	next := func() (time.Time, bool) { return time.Now(), !l.stopping.Load() }
+	if count > 0 {
+		var made atomic.Int64
+		next = func() (time.Time, bool) { return time.Now(), made.Add(1) <= int64(count) }
+	}
 	if rate > 0 {
 		arrivals := make(chan time.Time)
 		next = func() (due time.Time, ok bool) {
@@ -80,29 +87,46 @@ func (l *raftLoad) start(rate int) {
 	}()
 }
 
-// run makes a proposal for each time that next returns. Its latency counts from that time.
+// run makes a request for each time that next returns. Its latency counts from that time.
 func (l *raftLoad) run(c *client, next func() (due time.Time, ok bool)) {
 	c.latencies = c.latencies[:0]
 	for due, ok := next(); ok; due, ok = next() {
 		recording := l.recording.Load()
-		if err := l.member.propose(newProposal(c.id, c.seq+1, l.filler)); err != nil {
+		ended, err := l.request(c)
+		if err != nil {
 			// A change of the leader is no fault. The benchmark notices it, and starts a new group.
 			if l.member.leadership() == l.leader {
-				l.fail(fmt.Errorf("propose: %w", err))
+				l.fail(err)
 			}
 			return
 		}
 
-		latency := (<-c.appliedAt).Sub(due)
-		c.seq++
 		if !recording || len(c.latencies) == maxLatencies {
 			continue
 		}
 		if len(c.latencies) == 0 {
 			l.recorded.Store(true)
 		}
-		c.latencies = append(c.latencies, microseconds(latency))
+		c.latencies = append(c.latencies, microseconds(ended.Sub(due)))
 	}
+}
+
+// request makes the next proposal or read of c, and returns when that has ended.
+func (l *raftLoad) request(c *client) (ended time.Time, err error) {
+	if l.reads {
+		if err := l.member.read(); err != nil {
+			return ended, fmt.Errorf("read: %w", err)
+		}
+		c.reads.Add(1)
+		return time.Now(), nil
+	}
+
+	if err := l.member.propose(newProposal(c.id, c.seq+1, l.filler)); err != nil {
+		return ended, fmt.Errorf("propose: %w", err)
+	}
+	ended = <-c.appliedAt
+	c.seq++
+	return ended, nil
 }
 
 // acknowledge tells a client that the local member has applied its proposal.

@@ -23,6 +23,15 @@ const (
 	AtFollower = "follower"
 )
 
+// The loads of the rows whose clients do something other than propose. Only a system with a state machine of its own
+// has them.
+const (
+	LoadReads    = "reads"    // the clients make linearizable reads
+	LoadRestart  = "restart"  // a follower restarts, and replays its log
+	LoadCatchUp  = "catch-up" // a follower restarts, and is sent the entries that it has missed
+	LoadSnapshot = "snapshot" // a follower restarts, and is sent a snapshot
+)
+
 const (
 	// maxInFlight bounds the number of concurrent proposals.
 	maxInFlight = 1 << 14
@@ -45,6 +54,8 @@ type RaftSetting struct {
 	Rate int
 	// Bolt gives the members a state in bbolt, which is synced after each batch of proposals, before their results.
 	Bolt bool
+
+	load string // empty for proposals; only a row sets it
 }
 
 // RaftConfig configures RunRaft.
@@ -59,7 +70,8 @@ type RaftConfig struct {
 	// InFlight lists the numbers of concurrent proposals to measure, unless Rate is set. Each proposal belongs to
 	// a client that makes its next proposal once its member has applied the previous one.
 	InFlight []int
-	// Rows, unless it is empty, names elements of RaftRows. They replace RaftSetting, InFlight, Size and Scheme.
+	// Rows, unless it is empty, names elements of RaftRows. They replace RaftSetting, InFlight, Size and Scheme,
+	// and some of them Members.
 	Rows []string
 	// Dir is the parent of the members' directories. The default is the temporary directory.
 	Dir string
@@ -105,7 +117,7 @@ func (c RaftConfig) Validate() error {
 	for _, cell := range c.raftCells() {
 		if len(cell.usable(c.Systems)) == 0 || len(cell.usable(c.Peers)) == 0 {
 			return fmt.Errorf("%v: nothing to compare: name a system and a peer that accept proposals at a %s, "+
-				"and a disk for the replica", cell, cell.Clients)
+				"and a disk for the replica; only the replica and hashicorp have bbolt, reads and restarts", cell, cell.Clients)
 		}
 	}
 	return nil
@@ -158,7 +170,7 @@ func (c *RaftConfig) cellsOfRow(row string) (cells []raftCell) {
 func (c raftCell) usable(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		s, _ := findRaftSystem(name)
-		lacksState := c.Bolt && !s.appliesBatches
+		lacksState := (c.Bolt || c.load != "") && !s.hasMachine
 		needsLeader := s.leaderOnly && c.Clients == AtFollower
 		needsDisk := s.durableOnly && c.Disk == DiskNone
 		return lacksState || needsLeader || needsDisk
@@ -170,6 +182,13 @@ func (c raftCell) String() string {
 	if c.Rate > 0 {
 		c.inFlight = 0
 		text = fmt.Sprintf("%v, %d arrivals a second", c.cell, c.Rate)
+	}
+	if isRecovery(c.load) {
+		c.inFlight = 0
+		text = c.cell.String()
+	}
+	if c.load != "" {
+		text += ", " + c.load
 	}
 	if c.Clients == AtFollower {
 		text += " at a follower"
@@ -209,6 +228,9 @@ func (c raftCell) setting() map[string]any {
 	}
 	if c.row != "" {
 		setting["row"] = c.row
+	}
+	if c.load != "" {
+		setting["load"] = c.load
 	}
 	return setting
 }

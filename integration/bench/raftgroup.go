@@ -31,13 +31,15 @@ type raftGroup struct {
 	disks     *slowdisk.Set   // nil unless they are emulated
 	network   *netns.Emulated // nil on loopback
 	processes []*hostproc.Process
+	command   []string  // starts a process
+	setup     raftSetup // the part that is the same for all members
 
 	leadership leadership
 	clientsAt  int // the index of the process that has the clients
 
 	// stallTimeout is how long a measurement may make no progress before it fails.
 	stallTimeout time.Duration
-	applied      float64 // by all members together
+	completed    float64 // the reads, and the proposals that each member has applied
 	progressAt   time.Time
 }
 
@@ -103,6 +105,7 @@ func (g *raftGroup) start(ctx context.Context, command []string, system string) 
 		Port:      g.cell.port.name,
 		Addrs:     map[uint64]string{},
 		Bolt:      g.cell.Bolt,
+		Load:      g.cell.load,
 		Durable:   g.cell.Disk != DiskNone,
 		SharedDir: g.dir,
 		Size:      g.cell.size,
@@ -130,12 +133,17 @@ func (g *raftGroup) start(ctx context.Context, command []string, system string) 
 		setup.CAFile = files.TrustedCAFile
 	}
 
-	_, err := hostproc.Each(g.processes, func(i int) any {
-		setup.ID = uint64(i + 1)
-		setup.Dir = g.memberDir(i)
-		return setup
-	})
+	g.command = command
+	g.setup = setup
+	_, err := hostproc.Each(g.processes, func(i int) any { return g.setupOf(i) })
 	return err
+}
+
+func (g *raftGroup) setupOf(i int) raftSetup {
+	setup := g.setup
+	setup.ID = uint64(i + 1)
+	setup.Dir = g.memberDir(i)
+	return setup
 }
 
 func (g *raftGroup) memberDir(i int) string { return filepath.Join(g.dir, fmt.Sprint(i+1)) }

@@ -22,11 +22,11 @@ import (
 
 func init() {
 	raftSystems = append(raftSystems, raftSystem{
-		name:           "hashicorp",
-		isPeer:         true,
-		leaderOnly:     true,
-		appliesBatches: true,
-		start:          startHashicorp,
+		name:       "hashicorp",
+		isPeer:     true,
+		leaderOnly: true,
+		hasMachine: true,
+		start:      startHashicorp,
 	})
 
 	// raft-wal imports the package capnslog, which redirects the standard logger of the whole program.
@@ -40,6 +40,9 @@ const (
 	// hashicorpCache is the number of the latest entries that a durable member also has in memory.
 	hashicorpCache = 4 * hashicorpMaxBatch
 
+	// hashicorpTrailingLogs is the number of entries that stay after a snapshot, which is fewer than snapshotEntries.
+	hashicorpTrailingLogs = 100
+
 	hashicorpConnections = 3 // idle connections to each peer
 	hashicorpTimeout     = 10 * time.Second
 )
@@ -52,12 +55,16 @@ func startHashicorp(env *raftEnv) (*raftMember, error) {
 	cfg.BatchApplyCh = true
 	cfg.MaxAppendEntries = hashicorpMaxBatch
 	cfg.SnapshotThreshold = math.MaxUint64 // The benchmark trims the logs of all systems in the same way.
+	cfg.TrailingLogs = hashicorpTrailingLogs
 
 	logs, stable, err := openHashicorpStores(env)
 	if err != nil {
 		return nil, err
 	}
-	snapshots := raft.NewDiscardSnapshotStore()
+	snapshots, err := openHashicorpSnapshots(env)
+	if err != nil {
+		return nil, err
+	}
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:  newHashicorpStream(env),
 		MaxPool: hashicorpConnections,
@@ -70,8 +77,10 @@ func startHashicorp(env *raftEnv) (*raftMember, error) {
 		voter := raft.Server{ID: raft.ServerID(fmt.Sprint(id)), Address: raft.ServerAddress(env.Addrs[id])}
 		voters.Servers = append(voters.Servers, voter)
 	}
-	if err := raft.BootstrapCluster(cfg, logs, stable, snapshots, network, voters); err != nil {
-		return nil, err
+	if !env.Restarts {
+		if err := raft.BootstrapCluster(cfg, logs, stable, snapshots, network, voters); err != nil {
+			return nil, err
+		}
 	}
 	node, err := raft.NewRaft(cfg, hashicorpMachine{env: env}, logs, stable, snapshots, network)
 	if err != nil {
@@ -80,6 +89,9 @@ func startHashicorp(env *raftEnv) (*raftMember, error) {
 
 	return &raftMember{
 		propose: func(data []byte) error { return node.Apply(data, 0).Error() },
+		// This is the usual consistent read, as in Consul. It does not wait for the state machine.
+		read:     func() error { return node.VerifyLeader().Error() },
+		snapshot: func() error { return node.Snapshot().Error() },
 		leadership: func() leadership {
 			_, name := node.LeaderWithID()
 			id, _ := strconv.ParseUint(string(name), 10, 64) // The name is empty if there is no leader.
@@ -106,7 +118,12 @@ func openHashicorpStores(env *raftEnv) (raft.LogStore, raft.StableStore, error) 
 	if err != nil {
 		return nil, nil, fmt.Errorf("create the WAL: %w", err)
 	}
-	cached, err := raft.NewLogCache(hashicorpCache, store)
+
+	var logs raft.LogStore = store
+	if isRecovery(env.Load) {
+		logs = recoveryLog{WAL: store, env: env}
+	}
+	cached, err := raft.NewLogCache(hashicorpCache, logs)
 	return cached, store, err
 }
 
@@ -136,8 +153,6 @@ type hashicorpMachine struct{ env *raftEnv }
 
 var _ raft.BatchingFSM = hashicorpMachine{}
 
-var errNoSnapshots = errors.New("the benchmark's state machine has no snapshots")
-
 func (m hashicorpMachine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
 func (m hashicorpMachine) ApplyBatch(entries []*raft.Log) []any {
@@ -162,5 +177,62 @@ func (m hashicorpMachine) ApplyBatch(entries []*raft.Log) []any {
 	return make([]any, len(entries))
 }
 
-func (hashicorpMachine) Snapshot() (raft.FSMSnapshot, error) { return nil, errNoSnapshots }
-func (hashicorpMachine) Restore(io.ReadCloser) error         { return errNoSnapshots }
+func (m hashicorpMachine) Snapshot() (raft.FSMSnapshot, error) {
+	return hashicorpState(m.env.save()), nil
+}
+func (m hashicorpMachine) Restore(r io.ReadCloser) error { return m.env.restore(r) }
+
+// A hashicorpState writes a captured state.
+type hashicorpState func(io.Writer) error
+
+func (write hashicorpState) Persist(sink raft.SnapshotSink) error {
+	if err := write(sink); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+func (hashicorpState) Release() {}
+
+// A recoveryLog is the log of a member in the rows that restart one.
+type recoveryLog struct {
+	*wal.WAL
+	env *raftEnv
+}
+
+func (l recoveryLog) StoreLogs(entries []*raft.Log) error {
+	l.env.received()
+	return l.WAL.StoreLogs(entries)
+}
+
+// GetLog hides the deleted entries, which raft-wal still returns, so that the leader would send no snapshot.
+func (l recoveryLog) GetLog(index uint64, entry *raft.Log) error {
+	if l.env.Load == LoadSnapshot {
+		if first, err := l.FirstIndex(); err == nil && index < first {
+			return raft.ErrLogNotFound
+		}
+	}
+	return l.WAL.GetLog(index, entry)
+}
+
+// watchedSnapshots reports when a member begins to store a snapshot.
+type watchedSnapshots struct {
+	raft.SnapshotStore
+	created func()
+}
+
+func (s watchedSnapshots) Create(
+	version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersIndex uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
+	s.created()
+	return s.SnapshotStore.Create(version, index, term, members, membersIndex, t)
+}
+
+func openHashicorpSnapshots(env *raftEnv) (raft.SnapshotStore, error) {
+	if env.Load != LoadSnapshot {
+		return raft.NewDiscardSnapshotStore(), nil
+	}
+
+	store, err := raft.NewFileSnapshotStoreWithLogger(env.Dir, 1, hclog.NewNullLogger())
+	return watchedSnapshots{SnapshotStore: store, created: env.received}, err
+}

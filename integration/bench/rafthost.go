@@ -39,8 +39,10 @@ type raftSetup struct {
 	KeyFile  string
 	CAFile   string
 
-	Size    int // of each proposal
-	Clients int
+	Size     int // of each proposal
+	Clients  int
+	Load     string // see LoadReads
+	Restarts bool   // whether Dir holds the log of an earlier process
 }
 
 // A raftOp says what a member does before it answers with its status.
@@ -54,6 +56,7 @@ const (
 	opStop            // the clients make no further proposals
 	opFinish          // all members check their routes, and the idle clients report their latencies
 	opTrim            // all members drop the entries up to raftStep.Index
+	opSnapshot        // the member raftStep.At replaces the start of its log with a snapshot
 )
 
 // A raftStep is any later message to a member's process.
@@ -61,6 +64,7 @@ type raftStep struct {
 	Op    raftOp
 	At    uint64
 	Rate  int // see RaftSetting.Rate
+	Count int // if not 0, the number of proposals after which the clients stop
 	Index uint64
 }
 
@@ -79,6 +83,12 @@ const (
 	statusWireBytes    = "wire_bytes"
 	statusFallback     = "fallback" // 1 if messages have taken a slower route
 
+	// These are only those of a restarted member. The times are like statusSeconds.
+	statusReceivedAt = "received_at" // when it first stored entries or a snapshot of the leader
+	statusChangedAt  = "changed_at"  // when its state last changed
+	statusRestored   = "restored"    // 1 if it has restored a snapshot
+
+	statusReads             = "reads"
 	statusRecorded          = "recorded"     // 1 if the clients have recorded a latency
 	statusAcknowledged      = "acknowledged" // present when the clients are idle
 	statusAcknowledgedTally = "acknowledged_tally"
@@ -92,17 +102,18 @@ type raftHost struct {
 	member *raftMember
 	began  time.Time
 
-	mu         sync.Mutex // guards history and historyErr, and writes to load
+	mu         sync.Mutex // guards history, historyErr and recovery, and writes to load
 	history    history
-	historyErr error     // the first violation, after which nothing more is applied
-	load       *raftLoad // nil unless the clients are in this process
+	historyErr error           // the first violation, after which nothing more is applied
+	recovery   measure.Numbers // the values that only a restarted member has
+	load       *raftLoad       // nil unless the clients are in this process
 }
 
 // ServeRaft runs one member for RunRaft. It answers the messages from in on out, until in ends or the member
 // fails. The process must then exit, because ServeRaft does not stop the member.
 func ServeRaft(in io.Reader, out io.Writer) error {
 	ctx, fail := context.WithCancelCause(context.Background())
-	h := &raftHost{began: time.Now()}
+	h := &raftHost{began: time.Now(), recovery: measure.Numbers{}}
 	h.env.fail = fail
 	go func() { fail(h.serve(json.NewDecoder(in), json.NewEncoder(out))) }()
 
@@ -149,6 +160,9 @@ func (h *raftHost) start() (err error) {
 	}
 	h.history = history{size: env.Size, applied: make(tally, env.Clients)}
 	env.apply = h.apply
+	env.save = h.save
+	env.restore = h.restore
+	env.received = h.received
 
 	if err := os.MkdirAll(env.Dir, 0o700); err != nil {
 		return err
@@ -199,6 +213,7 @@ func (h *raftHost) apply(data []byte) {
 		return
 	}
 
+	h.noteChange()
 	client, err := h.history.apply(data)
 	if err != nil {
 		h.historyErr = fmt.Errorf("member %d: %w", h.env.ID, err)
@@ -220,7 +235,7 @@ func (h *raftHost) do(step raftStep) (measure.Numbers, error) {
 	case step.Op == opCampaign && isAddressed && m.campaign != nil && status[statusLeader] == 0:
 		err = m.campaign()
 	case step.Op == opLoad && isAddressed:
-		h.startLoad(step.Rate)
+		h.startLoad(step)
 	case step.Op == opRecord && h.load != nil:
 		h.load.recording.Store(true)
 	case step.Op == opStop && h.load != nil:
@@ -229,17 +244,19 @@ func (h *raftHost) do(step raftStep) (measure.Numbers, error) {
 		err = h.finish(status)
 	case step.Op == opTrim && m.trim != nil:
 		err = m.trim(step.Index)
+	case step.Op == opSnapshot && isAddressed:
+		err = m.snapshot()
 	}
 	return status, err
 }
 
-func (h *raftHost) startLoad(rate int) {
+func (h *raftHost) startLoad(step raftStep) {
 	if h.load == nil {
 		h.mu.Lock()
 		h.load = newRaftLoad(h.member, &h.env)
 		h.mu.Unlock()
 	}
-	h.load.start(rate)
+	h.load.start(step.Rate, step.Count)
 }
 
 // finish adds the values that are needed only at the end of a measurement to status.
@@ -282,6 +299,7 @@ func (h *raftHost) status() (measure.Numbers, error) {
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	maps.Copy(status, h.recovery)
 	cpu, err := cpuTime()
 	status[statusCPU] = microseconds(cpu)
 	status[statusSeconds] = time.Since(h.began).Seconds()
@@ -293,6 +311,9 @@ func (h *raftHost) status() (measure.Numbers, error) {
 
 func (l *raftLoad) status() measure.Numbers {
 	status := measure.Numbers{}
+	for _, c := range l.clients {
+		status[statusReads] += float64(c.reads.Load())
+	}
 	if l.recorded.Load() {
 		status[statusRecorded] = 1
 	}

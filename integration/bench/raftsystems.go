@@ -2,6 +2,7 @@ package bench
 
 import (
 	"crypto/tls"
+	"io"
 	"net"
 	"slices"
 
@@ -24,9 +25,9 @@ type raftSystem struct {
 	leaderOnly bool
 	// durableOnly reports whether the system cannot keep its log in memory alone.
 	durableOnly bool
-	// appliesBatches reports whether the system can have a boltState.
-	appliesBatches bool
-	// start starts a member of a new group, which runs until its process ends. All members start at the same time.
+	// hasMachine reports whether the system calls a state machine itself. It can then have a boltState, and every load.
+	hasMachine bool
+	// start starts a member, which runs until its process ends. All members of a new group start at the same time.
 	start func(*raftEnv) (*raftMember, error)
 }
 
@@ -67,6 +68,11 @@ type raftEnv struct {
 	tls *tls.Config
 	// apply is the state machine. It must be called for each committed proposal, in the order of the log.
 	apply func(data []byte)
+	// save captures the state, and returns a function that writes it. restore replaces the state with such a one.
+	save    func() func(io.Writer) error
+	restore func(io.Reader) error
+	// received must be called when a restarted member stores entries or a snapshot of the leader.
+	received func()
 	// state is nil unless the proposals must be stored there, which then calls apply.
 	state *boltState
 	// fail ends the process, and with it the measurement.
@@ -108,6 +114,9 @@ type raftMember struct {
 
 	// The remaining functions may be nil.
 
+	// read makes a linearizable read, and snapshot returns once a snapshot has replaced the start of the log.
+	read     func() error
+	snapshot func() error
 	// campaign starts the first election without waiting for a timeout.
 	campaign func() error
 	// appliedIndex and trim bound the log of a system that leaves that to its program. trim drops the entries up

@@ -32,6 +32,10 @@ var (
 
 // measure runs the clients for about d, and then verifies what the members have applied.
 func (g *raftGroup) measure(ctx context.Context, d time.Duration) (measure.Numbers, error) {
+	if isRecovery(g.cell.load) {
+		return g.measureRecovery(ctx)
+	}
+
 	first, last, err := g.load(ctx, d)
 	if err != nil {
 		return nil, err
@@ -92,8 +96,8 @@ func (g *raftGroup) do(step raftStep) (hostproc.Answers, error) {
 	}
 
 	applied := status.Of(statusApplied)
-	if sum := applied.Stat("sum"); sum != g.applied {
-		g.applied = sum
+	if sum := applied.Stat("sum") + status.Of(statusReads).Stat("sum"); sum != g.completed {
+		g.completed = sum
 		g.progressAt = time.Now()
 	}
 	if time.Since(g.progressAt) > g.stallTimeout {
@@ -167,11 +171,17 @@ func checkHistories(members hostproc.Answers, clients measure.Numbers) error {
 	return nil
 }
 
-// perCommit returns the metrics of the time between two statuses. final is the status of the idle clients.
+// perCommit returns the metrics of the time between two statuses, where a read counts as a commit. final is the status
+// of the idle clients.
 func (g *raftGroup) perCommit(first, last hostproc.Answers, final measure.Numbers) measure.Numbers {
-	commits := last[g.clientsAt][statusApplied] - first[g.clientsAt][statusApplied]
+	rate, count := "commits_per_s", statusApplied
+	if g.cell.load == LoadReads {
+		rate, count = "reads_per_s", statusReads
+	}
+
+	commits := last[g.clientsAt][count] - first[g.clientsAt][count]
 	seconds := last[g.clientsAt][statusSeconds] - first[g.clientsAt][statusSeconds]
-	n := measure.Numbers{"commits_per_s": commits / seconds, "p50_us": final[statusMedian], "p99_us": final[statusP99]}
+	n := measure.Numbers{rate: commits / seconds, "p50_us": final[statusMedian], "p99_us": final[statusP99]}
 
 	for metric, counter := range map[string]string{
 		"cpu_us":                statusCPU,

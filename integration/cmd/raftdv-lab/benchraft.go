@@ -50,12 +50,14 @@ All members must apply the same entries, and each acknowledged proposal exactly 
 measurement during which the leader changes is repeated and counted in "repeats" in the
 JSON output.
 
---rows selects settings from the table in the library guide. By default, it compares the
-libraries with all peers, with three members, over udp, and with mutual TLS.
+--rows selects settings from the tables in the library guide. By default, it compares the
+libraries with all peers, with three members, over udp, and with mutual TLS. Only replica and
+hashicorp have the rows from bbolt-64 on. hashicorp's read is VerifyLeader, which waits for no
+applied index. The last three rows start a group for each turn, and ignore --duration.
 
 ` + strings.TrimRight(rows.String(), "\n"),
 		Example: `  raftdv-lab bench raft                                 # about a minute and a half
-  raftdv-lab bench raft --rows=all --dir=/var/tmp       # about five minutes
+  raftdv-lab bench raft --rows=all --dir=/var/tmp       # about nine minutes
   raftdv-lab bench raft --ports=rafthttp                # measure the noise
   raftdv-lab bench raft --ports=udp,stream --in-flight=1,8,64,512 --scheme=both --json
   raftdv-lab bench raft --systems=node --peers=hashicorp --disk=sync:5ms --rtt=1ms --rate=2000`,

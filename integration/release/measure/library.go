@@ -13,8 +13,11 @@ import (
 	"github.com/raftdv/dv/integration/rig/slowdisk"
 )
 
-// usualEntrySize is the size of the entries in the rows of the library's table that name none.
-const usualEntrySize = 256
+// The rows of the library's tables have these settings unless they name others.
+const (
+	usualEntrySize = 256
+	usualMembers   = 3
+)
 
 // A libraryTable compares each library with the best peer in each row of "bench raft".
 type libraryTable struct {
@@ -33,6 +36,10 @@ func (r results) LibraryTable(step string) (t libraryTable, err error) {
 	var rows []string
 	byRow := map[string][]comparison{}
 	for _, c := range all {
+		if c.Setting["load"] != nil {
+			continue // See ReplicaTable.
+		}
+
 		row := fmt.Sprint(c.Setting["row"])
 		rows = appendNew(rows, row)
 		byRow[row] = append(byRow[row], c)
@@ -48,6 +55,40 @@ func (r results) LibraryTable(step string) (t libraryTable, err error) {
 		t.Rows = append(t.Rows, cells)
 	}
 	return t, nil
+}
+
+// ReplicaTable arranges the comparisons of a step that measure something other than commits. The cells are the load, the
+// figures of the peer and of the replica, the gain, and the ratio of their CPU times.
+func (r results) ReplicaTable(step string) (rows [][]string, err error) {
+	all, err := r.All(step)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, c := range all {
+		var load string
+		metric := measure.Metric{Name: "recovery_ms", Less: true}
+		switch c.Setting["load"] {
+		case nil:
+			continue
+		case bench.LoadReads:
+			load = "reads per second, " + whole(c.number("in_flight")) + " at a time"
+			metric = measure.Metric{Name: "reads_per_s"}
+		case bench.LoadRestart:
+			load = fmt.Sprintf("ms to restart with %s entries", whole(bench.RecoveryEntries))
+		case bench.LoadCatchUp:
+			load = fmt.Sprintf("ms to catch up %s entries", whole(bench.RecoveryEntries))
+		case bench.LoadSnapshot:
+			load = fmt.Sprintf("ms to install a snapshot of %d MiB", bench.SnapshotBytes>>20)
+		}
+
+		ours, err := againstBest([]comparison{c}, metric)
+		if err != nil {
+			return nil, fmt.Errorf("the step %s: %w", step, err)
+		}
+		rows = append(rows, append([]string{load, whole(c.Base[metric.Name])}, ours...))
+	}
+	return rows, nil
 }
 
 func appendNew(list []string, s string) []string {
@@ -139,6 +180,9 @@ func (c comparison) describeLog() (string, error) {
 		text = fmt.Sprintf("%s %v ms", model.Kind, measure.Millis(model.Delay))
 	}
 
+	if members := c.number("members"); members != usualMembers {
+		text += fmt.Sprintf(", %v members", members)
+	}
 	if c.hasBolt() {
 		text += ", state in bbolt"
 	}
