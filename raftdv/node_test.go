@@ -116,12 +116,18 @@ func TestRestartedSoleVoterDoesNotAnswerReadWithOldCommitIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		m := c.members[1]
+		c.write(1, "second")
+		c.write(1, "third")
 		written := m.appliedIndex()
 		m.stop()
 		hard, _, err := m.storage.InitialState()
 		must(t, err)
-		must(t, m.storage.SetHardState(&raftpb.HardState{Term: hard.Term, Vote: hard.Vote, Commit: new(written - 1)}))
-		n, err := RestartNode(raftConfig(1, m.storage), c.config(m))
+		must(t, m.storage.SetHardState(&raftpb.HardState{Term: hard.Term, Vote: hard.Vote, Commit: new(written - 2)}))
+
+		// The Ready with raft's answer brings only the first of the two entries.
+		rc := raftConfig(1, m.storage)
+		rc.MaxCommittedSizePerReady = 1
+		n, err := RestartNode(rc, c.config(m))
 		must(t, err)
 		defer n.Stop()
 
