@@ -45,6 +45,7 @@ func (n *Node) ReadIndex(ctx context.Context, rctx []byte) error {
 }
 
 // askRaft obtains a read index from raft for the node's own use, and waits until the node has seen it committed.
+// The reads that share its request ask raft too, even with quorum reads.
 func (n *Node) askRaft(ctx context.Context) error {
 	deadline := n.retryDeadline(ctx)
 	ctx, cancel := context.WithDeadline(ctx, deadline)

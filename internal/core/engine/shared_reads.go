@@ -14,6 +14,11 @@ import (
 const (
 	// MaxSharedReads limits the reads that have been added to a SharedReads and not yet taken.
 	MaxSharedReads = 1 << 16
+	// maxOpenBatches limits the batches that have begun, and so the work of a step. Only an outage, or a member that is
+	// far behind, reaches it.
+	maxOpenBatches = 64
+	// minExpiryInterval is the least time between two searches of a batch for reads whose deadline has passed.
+	minExpiryInterval = 10 * time.Millisecond
 	// readRetryInterval is how long a request waits for an unchanged leader before it is repeated.
 	readRetryInterval = 500 * time.Millisecond
 )
@@ -54,7 +59,7 @@ type SharedReads struct {
 type readBatch struct {
 	Read
 	reads   []SharedRead
-	expires time.Duration // the earliest deadline of the reads
+	expires time.Duration // when to search for reads whose deadline has passed
 
 	number  uint64   // its question in SharedReads.batches
 	request uint64   // the request to raft that it waits for, or 0
@@ -156,6 +161,15 @@ func (q *SharedReads) Begin(now endpoint.Instant, rules ReadRules) {
 	q.next = readBatch{reads: q.spare}
 	q.spare = nil
 
+	// The newest batch starts again with this one. The older ones keep their requests, so some reads always finish.
+	if last := len(q.open) - 1; last+1 == maxOpenBatches {
+		newest := q.open[last]
+		q.open = slices.Delete(q.open, last, last+1)
+		b.reads = append(newest.reads, b.reads...)
+		b.expires = min(b.expires, newest.expires)
+		b.testsLeadership = b.testsLeadership || newest.testsLeadership
+	}
+
 	b.number = q.batches.last
 	b.Read = rules.Begin(now, b.testsLeadership)
 	if b.Gathers {
@@ -175,6 +189,9 @@ func (q *SharedReads) Step(now endpoint.Instant, rules ReadRules, applied uint64
 		return nil
 	}
 
+	if q.repeatAt != 0 {
+		q.batches.timed = 0 // The time until the answer to a repetition is no round trip.
+	}
 	q.repeatAt = now.Mono + readRetryInterval
 	return binary.BigEndian.AppendUint64(nil, q.idOffset+q.asked)
 }
@@ -215,7 +232,7 @@ func (q *SharedReads) stepBatch(now endpoint.Instant, rules ReadRules, applied u
 
 	switch {
 	case b.step.Done:
-		q.finish(b, applied)
+		q.finish(now.Mono, b, applied)
 	case b.step.AskRaft:
 		b.request = request
 		q.asked = request
@@ -224,13 +241,16 @@ func (q *SharedReads) stepBatch(now endpoint.Instant, rules ReadRules, applied u
 }
 
 // finish removes the reads of b, which can be served from the applied state.
-func (q *SharedReads) finish(b *readBatch, applied uint64) {
+func (q *SharedReads) finish(now time.Duration, b *readBatch, applied uint64) {
 	q.finished = slices.Grow(q.finished, len(b.reads))
 	for _, r := range b.reads {
-		if r.Done != nil {
+		switch {
+		case r.Deadline <= now:
+			q.pending--
+		case r.Done != nil:
 			q.pending--
 			r.Done()
-		} else {
+		default:
 			q.finished = append(q.finished, raft.ReadState{Index: applied, RequestCtx: r.Context})
 		}
 	}
@@ -264,6 +284,7 @@ func (q *SharedReads) expire(now time.Duration, b *readBatch) {
 	for _, r := range b.reads {
 		b.expires = min(b.expires, r.Deadline)
 	}
+	b.expires = max(b.expires, now+minExpiryInterval)
 }
 
 // expireAll makes room while the caller is too busy to call Step.
@@ -319,6 +340,7 @@ func (q *SharedReads) markChanged(b *readBatch) {
 
 // LeaderChanged makes the next Step repeat an open request, because raft drops requests without notice.
 func (q *SharedReads) LeaderChanged() {
+	q.batches.timed = 0 // An election is no round trip.
 	if q.repeatAt != never {
 		q.repeatAt = 0
 	}

@@ -179,8 +179,11 @@ func TestSharedReadKeepsItsDeadline(t *testing.T) {
 	q := newTestReads(t)
 	q.read("a")
 	q.add(SharedRead{Context: []byte("b"), Deadline: q.now + time.Millisecond})
+	q.add(SharedRead{Context: []byte("x"), Deadline: q.now + 2*time.Millisecond})
 	request := q.ask("c")
 
+	q.now += time.Millisecond
+	q.wantFinished("")
 	q.now += time.Millisecond
 	q.answer(request, 10)
 	q.wantFinished("ac")
@@ -190,6 +193,37 @@ func TestSharedReadKeepsItsDeadline(t *testing.T) {
 	if request := q.step(); request != nil || q.Pending() != 0 || q.Deadline() != never {
 		t.Errorf("an abandoned read leaves the request %x, %d pending reads and the deadline %v", request, q.Pending(), q.Deadline())
 	}
+}
+
+func TestOpenBatchesAreLimitedWithoutDelayingTheOlderOnes(t *testing.T) {
+	q := newTestReads(t)
+	first := q.ask("a")
+	var earlier, last []byte
+	for range 2 * maxOpenBatches {
+		earlier, last = last, q.ask("b")
+	}
+	if len(q.open) != maxOpenBatches {
+		t.Errorf("%d batches are open, want %d", len(q.open), maxOpenBatches)
+	}
+
+	q.answer(first, 10)
+	q.wantFinished("a")
+	q.answer(earlier, 10)
+	q.wantFinished(strings.Repeat("b", maxOpenBatches-2))
+	q.answer(last, 10)
+	q.wantFinished(strings.Repeat("b", maxOpenBatches+2))
+}
+
+func TestWaitForALeaderIsNoRoundTrip(t *testing.T) {
+	q := newTestReads(t)
+	request := q.ask("a")
+	q.now += 100 * time.Millisecond
+	q.LeaderChanged()
+	q.answer(request, 10)
+	q.wantFinished("a")
+
+	q.ask("b")
+	q.ask("c")
 }
 
 func TestSharedReadKeepsItsFloor(t *testing.T) {
