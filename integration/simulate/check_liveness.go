@@ -23,7 +23,7 @@ func (c *cluster) caughtUp() {
 	}
 }
 
-// answered checks that at least one put succeeded after the last fault ended. With quorum reads,
+// answered checks that at least one put succeeded after the last fault ended. With quorum reads or shared reads,
 // every get that began well after that time must also have succeeded.
 func (cs *clients) answered() {
 	if cs.healed < 0 {
@@ -34,7 +34,7 @@ func (cs *clients) answered() {
 	for _, c := range cs.calls {
 		unanswered := !c.put && !c.rejected && c.end == 0
 		hadTime := c.at > last-calm/2 && c.at < last-callTimeout
-		if unanswered && hadTime && cs.c.cfg.hasFastFollowers() {
+		if unanswered && hadTime && (cs.c.cfg.hasFastFollowers() || cs.c.cfg.sharesReads()) {
 			cs.c.fail(checkLive, "a get that began at %v received no response", c.at)
 		}
 	}

@@ -23,9 +23,9 @@ var sharedReadPlants = []plant{
 	},
 	{
 		check:   checkQ2,
-		name:    "a read joins a question that has been sent",
+		name:    "a read takes the answer to an earlier question",
 		members: 3,
-		put:     onEarly(onReadQueue(func(q readQueue) readQueue { return joinsSentQuestion{q} })),
+		put:     onEarly(onReadQueue(func(q readQueue) readQueue { return takesEarlierAnswer{q} })),
 	},
 	{
 		check:   checkQ2,
@@ -72,12 +72,12 @@ func (j *joinsMadeRequest) Raft(now time.Duration, s raft.ReadState) {
 	j.readQueue.Raft(now, raft.ReadState{Index: s.Index, RequestCtx: j.newest})
 }
 
-// joinsSentQuestion takes the answer to a question for that to the next one.
-type joinsSentQuestion struct{ readQueue }
+// takesEarlierAnswer takes the answer to a question for that to the next one.
+type takesEarlierAnswer struct{ readQueue }
 
-func (j joinsSentQuestion) Majority(now time.Duration, a engine.ReadIndex) {
+func (e takesEarlierAnswer) Majority(now time.Duration, a engine.ReadIndex) {
 	a.Question++
-	j.readQueue.Majority(now, a)
+	e.readQueue.Majority(now, a)
 }
 
 func alterSharedRead(alter func(*engine.SharedRead)) func(cfg *Config) {
