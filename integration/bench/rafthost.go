@@ -84,9 +84,10 @@ const (
 	statusFallback     = "fallback" // 1 if messages have taken a slower route
 
 	// These are only those of a restarted member. The times are like statusSeconds.
-	statusReceivedAt = "received_at" // when it first stored entries or a snapshot of the leader
-	statusChangedAt  = "changed_at"  // when its state last changed
-	statusRestored   = "restored"    // 1 if it has restored a snapshot
+	statusReceivedAt  = "received_at"     // when it first stored entries or a snapshot of the leader
+	statusReceivedCPU = "received_cpu_us" // statusCPU at that time
+	statusChangedAt   = "changed_at"      // when its state last changed
+	statusRestored    = "restored"        // 1 if it has restored a snapshot
 
 	statusReads             = "reads"
 	statusRecorded          = "recorded"     // 1 if the clients have recorded a latency

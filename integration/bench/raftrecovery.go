@@ -126,6 +126,7 @@ func (g *raftGroup) awaitRecovery(ctx context.Context) (hostproc.Answers, error)
 // recoveryMetrics returns the metrics of a restarted member that is up to date.
 func (g *raftGroup) recoveryMetrics(status measure.Numbers) (measure.Numbers, error) {
 	seconds := status[statusChangedAt]
+	cpu := status[statusCPU]
 	if g.cell.load == LoadSnapshot && status[statusRestored] == 0 {
 		return nil, errNoSnapshot
 	}
@@ -137,8 +138,9 @@ func (g *raftGroup) recoveryMetrics(status measure.Numbers) (measure.Numbers, er
 			return nil, errors.New("the restarted member is up to date, but has stored nothing")
 		}
 		seconds -= receivedAt
+		cpu -= status[statusReceivedCPU]
 	}
-	return measure.Numbers{"recovery_ms": seconds * 1000, "cpu_us": status[statusCPU]}, nil
+	return measure.Numbers{"recovery_ms": seconds * 1000, "cpu_us": cpu}, nil
 }
 
 // noteChange records that the state of a restarted member has changed. The caller must hold mu.
@@ -153,7 +155,9 @@ func (h *raftHost) received() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, ok := h.recovery[statusReceivedAt]; !ok {
+		cpu, _ := cpuTime() // The next status reports the error.
 		h.recovery[statusReceivedAt] = time.Since(h.began).Seconds()
+		h.recovery[statusReceivedCPU] = microseconds(cpu)
 	}
 }
 
