@@ -29,6 +29,9 @@ func (t *Transport) dispatch(out engine.Output) {
 	if len(out.Lost) > 0 {
 		t.proposer.addLost(out.Lost)
 	}
+	if out.ProposalsDue {
+		chans.Signal(t.proposer.queue.wake)
+	}
 	if out.Audit != nil {
 		t.audit.Queue(out.Audit)
 	}

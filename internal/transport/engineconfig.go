@@ -65,6 +65,7 @@ func (t *Transport) engineConfig() engine.Config {
 
 	cfg := t.cfg.EngineOptions().Config(process)
 	cfg.OrderProposals = t.cfg.OrderProposals
+	cfg.MaxRetryBytes = t.cfg.MaxRetryBytes
 	cfg.MayCommitEarly = t.cfg.MayCommitEarly
 	cfg.Abandoned = t.cfg.Abandoned
 	cfg.Fallback = t.cfg.SendByProgram != nil

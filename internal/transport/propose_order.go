@@ -1,50 +1,29 @@
 package transport
 
 import (
-	"cmp"
 	"context"
-	"slices"
-	"time"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// maxWaitingCalls limits the proposals that wait in a proposalQueue for their first attempt. Further calls of
+// maxWaitingCalls limits the proposals that wait in the engine's queue for their first attempt. Further calls of
 // Propose block. The engine limits those that wait for a retry.
 const maxWaitingCalls = 1 << 16
 
-// A proposalQueue holds the proposals that wait for an attempt, with Config.OrderProposals. It is empty while
-// there is a leader that loses nothing. driver.mu guards it.
+// A proposalQueue runs the engine's queue, with Config.OrderProposals.
 type proposalQueue struct {
-	// waiting is sorted by proposeCall.place. A proposal without an attempt has the reason RetryNotSent.
-	waiting    []engine.LostAttempt
-	bytes      uint64    // the sum of LimitedBytes over waiting
-	places     uint64    // the last place that was assigned
-	submitting bool      // a proposal has left waiting, but may not have reached raft
-	resumeAt   time.Time // the end of the pause after a drop
-
 	slots chan struct{} // holds a value for each proposal that waits for its first attempt
-	wake  chan struct{} // signaled when the first proposal may be due
+	wake  chan struct{} // signaled when the first proposal is due
+	// submitting means that a proposal has left the queue, but may not have reached raft. driver.mu guards it.
+	submitting bool
 }
 
-// add puts a proposal in its place.
-func (q *proposalQueue) add(l engine.LostAttempt) {
-	i, _ := slices.BinarySearchFunc(q.waiting, l, func(a, b engine.LostAttempt) int {
-		return cmp.Compare(a.Tag.(*proposeCall).place, b.Tag.(*proposeCall).place)
-	})
-	q.waiting = slices.Insert(q.waiting, i, l)
-	q.bytes += l.Tag.(*proposeCall).LimitedBytes
-
-	if l.Reason == engine.RetryDropped {
-		q.resumeAt = time.Now().Add(engine.RetryPause)
-	}
-	chans.Signal(q.wake)
-}
-
-// attemptInOrder submits p at once if it cannot overtake another proposal, and queues it otherwise.
+// attemptInOrder queues p, and submits the proposals that are due.
 func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
 	q := &pr.queue
 	if !chans.Offer(q.slots, struct{}{}) {
@@ -58,90 +37,69 @@ func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
 	}
 
 	window := p.window(ctx)
+	c := &engine.Call{Entry: p.Entry, LimitedBytes: p.LimitedBytes}
+	if p.Lost != nil || p.MayRetry != nil {
+		c.Tag = p
+	}
+
 	pr.driver.lockForWrite()
-	if p.LimitedBytes != 0 && !pr.driver.engine.Retries.MakeRoom(q.bytes, pr.cfg.MaxRetryBytes) {
+	e, now := pr.driver.engine, pr.driver.now()
+	if p.LimitedBytes != 0 && !e.Queue.Admit(now, 0) {
 		pr.driver.mu.Unlock()
 		<-q.slots
 		return raft.ErrProposalDropped
 	}
 
-	q.places++
-	p.place = q.places
-
-	isNext := len(q.waiting) == 0 && !q.submitting
-	if isNext && pr.backoff() == 0 && pr.driver.engine.Retries.CanKeepOrder() {
-		<-q.slots
-		return pr.submitAndUnlock(ctx, p, window)
-	}
-
-	q.add(engine.LostAttempt{Tag: p, Reason: engine.RetryNotSent})
-	pr.driver.mu.Unlock()
-	return nil
+	c.Deadline = now.Mono + window
+	e.Queue.Add(now, c)
+	return pr.drainAndUnlock(ctx, now, c)
 }
 
-// backoff returns how long first attempts must wait. The caller must hold driver.mu.
-func (pr *proposer) backoff() time.Duration {
-	return pr.driver.engine.Retries.Backoff(time.Since(pr.started))
-}
-
-// runQueue submits the queued proposals, one at a time.
+// runQueue submits the queued proposals when they become due.
 func (pr *proposer) runQueue() {
-	var resume <-chan time.Time
-	for {
-		select {
-		case <-pr.queue.wake:
-		case <-resume:
-		case <-pr.ctx.Done():
-			return
-		}
-
-		if pause := pr.drainQueue(); pause > 0 {
-			resume = time.After(pause)
-		}
-	}
-}
-
-// drainQueue submits proposals until none is due, and returns what remains of the pause after a drop.
-func (pr *proposer) drainQueue() (pause time.Duration) {
-	q := &pr.queue
-	for pr.ctx.Err() == nil {
+	for chans.Await(pr.ctx, pr.queue.wake) {
 		pr.driver.lockForWrite()
-		pause = time.Until(q.resumeAt)
-		if len(q.waiting) > 0 && q.waiting[0].Reason == engine.RetryNotSent {
-			pause = max(pause, pr.backoff())
-		}
-		q.submitting = len(q.waiting) > 0 && pause <= 0 && pr.driver.engine.Retries.CanKeepOrder()
-		if !q.submitting {
-			pr.driver.mu.Unlock()
-			break
-		}
-		pr.submitFirstAndUnlock()
+		_ = pr.drainAndUnlock(pr.ctx, pr.driver.now(), nil)
 	}
-	return pause
 }
 
-// submitFirstAndUnlock removes the first proposal from the queue, and submits it unless it has expired. The
-// caller must hold driver.mu.
-func (pr *proposer) submitFirstAndUnlock() {
-	q := &pr.queue
-	first := q.waiting[0]
-	q.waiting[0] = engine.LostAttempt{}
-	q.waiting = q.waiting[1:]
-	q.bytes -= first.Tag.(*proposeCall).LimitedBytes
-	if first.Reason == engine.RetryNotSent {
-		<-q.slots
+// drainAndUnlock submits proposals until none is due, unless another goroutine does. The caller must hold driver.mu.
+// ctx and the result belong to the call own, which may be nil.
+func (pr *proposer) drainAndUnlock(ctx context.Context, now endpoint.Instant, own *engine.Call) (err error) {
+	defer pr.driver.mu.Unlock()
+	q, e := &pr.queue, pr.driver.engine
+	if q.submitting {
+		return nil
 	}
 
-	// Stop waits for this goroutine, so it must not stay blocked in raft.
-	p := first.Tag.(*proposeCall)
-	ctx, cancel := p.retryContext()
-	defer cancel()
-	defer context.AfterFunc(pr.ctx, cancel)()
-	if ctx.Err() != nil {
-		pr.driver.mu.Unlock()
-		return
-	}
+	q.submitting = true
+	defer func() { q.submitting = false }()
+	for {
+		unsent := e.Queue.Unsent()
+		c := e.Queue.Next(now)
+		for range unsent - e.Queue.Unsent() {
+			<-q.slots
+		}
+		if c == nil {
+			pr.driver.rearm(now)
+			return err
+		}
 
-	pr.count(first.Reason)
-	_ = pr.submitAndUnlock(ctx, p, p.window(ctx)) // Propose has already returned.
+		p := &proposeCall{Proposal: Proposal{Entry: c.Entry, Unbound: func(ctx context.Context) error {
+			return pr.raft.Process(ctx, &raftpb.Message{
+				Type:    raftpb.MsgProp.Enum(),
+				From:    new(uint64(pr.self())),
+				Entries: []*raftpb.Entry{c.Entry},
+			})
+		}}}
+		pr.count(c.Reason)
+		if c == own {
+			err = pr.submitAndUnlock(ctx, p, c.Deadline-now.Mono, c)
+		} else {
+			_ = pr.submitAndUnlock(pr.ctx, p, c.Deadline-now.Mono, c) // It fails only if the member stops.
+		}
+
+		pr.driver.lockForWrite()
+		now = pr.driver.now()
+	}
 }

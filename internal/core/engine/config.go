@@ -71,9 +71,12 @@ type Config struct {
 	// not be resent (proposal_resend.go). It must be nil with OrderProposals.
 	Abandoned func(*raftpb.Entry) bool
 	// OrderProposals keeps the order of each member's proposals (proposal_order.go). All members must agree
-	// on it, and none may use Rafthttp. The caller must call Proposals.Sequence, and may call Propose only
-	// while Retries.CanKeepOrder is true.
+	// on it, and none may use Rafthttp. The caller must call Proposals.Sequence. With ProposalID, it may
+	// pass to Propose only what Queue.Next has returned.
 	OrderProposals bool
+	// MaxRetryBytes, if not zero, limits the data of the open attempts, and that of the calls in the Queue. While
+	// either exceeds it, a leader's Queue.Admit refuses, and any other member's gives up retrying the open attempts.
+	MaxRetryBytes uint64
 	// Fallback takes the place of Rafthttp with OrderProposals. The caller has another way to send the frames
 	// without a carrier, and passes what arrives that way to ReceiveFallback. Such a frame is never an
 	// attempt or a numbered proposal.

@@ -27,6 +27,7 @@ type Engine struct {
 	WriteDelay *WriteDelay // delays this member's proposals after a start or a stall
 	Proposals  *Proposals  // resends and deduplicates forwarded proposals
 	Retries    *Retries    // finds the writes that are certainly lost
+	Queue      *Queue      // keeps this member's proposals in order
 	Confirmer  *Confirmer  // lets a majority confirm the leader
 	Reads      *Reads      // serves linearizable reads
 	Rollback   *Rollback   // detects rolled-back disks
@@ -74,6 +75,7 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 		WriteDelay: newWriteDelay(env),
 		Proposals:  newProposals(env, retries),
 		Retries:    retries,
+		Queue:      retries.queue,
 		Confirmer:  &Confirmer{env: env},
 		Reads:      &Reads{env: env, log: positions},
 		Rollback:   &Rollback{env: env},
@@ -95,10 +97,14 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 }
 
 // Idle reports whether Take would return an empty Output, as it does after most inputs.
-func (e *Engine) Idle() bool { return e.out.empty() }
+func (e *Engine) Idle() bool {
+	e.Queue.report()
+	return e.out.empty()
+}
 
 // Take returns the output that has accumulated since the previous call.
 func (e *Engine) Take() Output {
+	e.Queue.report()
 	out := e.out
 	e.out = Output{}
 	return out

@@ -198,11 +198,11 @@ func proposal12(data string) *raftpb.Message {
 }
 
 func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
-	if !(&Engine{env: new(env)}).Idle() {
+	if !(&Engine{env: new(env), Queue: &Queue{env: new(env)}}).Idle() {
 		t.Error("Idle() = false for an engine without output")
 	}
 	for i := range reflect.TypeFor[Output]().NumField() {
-		e := &Engine{env: new(env)}
+		e := &Engine{env: new(env), Queue: &Queue{env: new(env)}}
 		switch f := reflect.ValueOf(&e.out).Elem().Field(i); f.Kind() {
 		case reflect.Slice:
 			f.Set(reflect.MakeSlice(f.Type(), 1, 1))

@@ -52,6 +52,8 @@ type Output struct {
 	// Lost lists the attempts that will certainly never be committed and can therefore be retried,
 	// oldest first.
 	Lost []LostAttempt
+	// ProposalsDue asks the caller to call Queue.Next.
+	ProposalsDue bool
 	// Forwarded lists the proposals that Proposals.Sequence has put in order. The caller must pass each
 	// peer's to Receive and to raft in this order, or drop them.
 	Forwarded []ForwardedProposal
@@ -80,7 +82,7 @@ type Output struct {
 func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.Window != nil || o.ProbeDisk
 	forAuditor := o.Audit != nil
-	forRequests := o.Read.Question != 0 || o.Unannounced != Unannounced{} || o.Confirm
+	forRequests := o.Read.Question != 0 || o.Unannounced != Unannounced{} || o.Confirm || o.ProposalsDue
 	forStatus := o.DataCheckFindings || o.HealthChanged || o.Move != nil
 	if forDisk || forAuditor || forRequests || forStatus {
 		return false

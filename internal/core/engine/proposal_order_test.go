@@ -129,12 +129,12 @@ func TestDroppedProposalIsRetriedInItsTermOnlyWithAllLaterOnes(t *testing.T) {
 		LostAttempt{Tag: byte(3), Reason: RetryDropped}, LostAttempt{Tag: byte(4), Reason: RetryDropped})
 
 	p.follows(3, 6)
-	if p.Retries.CanKeepOrder() {
+	if p.Retries.canKeepOrder() {
 		t.Error("a new proposal may overtake the retries of the previous term")
 	}
 	p.commits(entryWithID(2, 5), entryWithID(0, 6))
 	p.expectLost("after the term has ended", LostAttempt{Tag: byte(1), Reason: RetryTermEnded})
-	if !p.Retries.CanKeepOrder() {
+	if !p.Retries.canKeepOrder() {
 		t.Error("new proposals still wait after the previous term has ended")
 	}
 }
@@ -179,16 +179,16 @@ func TestBackoffAfterADropEnds(t *testing.T) {
 	frames := p.framesFor(1, 2, 3)
 	p.Returned(p.now(), 1, frames[0].M, 0)
 	p.commits(entryWithID(2, 5))
-	if got := p.Retries.Backoff(p.at); got != maxBackoff {
+	if got := p.Retries.backoff(p.at); got != maxBackoff {
 		t.Errorf("while the last attempt is open, the backoff is %v, want %v", got, maxBackoff)
 	}
-	if got := p.Retries.Backoff(p.at + maxBackoff); got != 0 {
+	if got := p.Retries.backoff(p.at + maxBackoff); got != 0 {
 		t.Errorf("at its limit, the backoff is %v, want 0", got)
 	}
 
 	p.commits(entryWithID(3, 5))
 	p.framesFor(4)
-	if got := p.Retries.Backoff(p.at); got != 0 {
+	if got := p.Retries.backoff(p.at); got != 0 {
 		t.Errorf("after the last attempt is committed, the backoff is %v, want 0", got)
 	}
 }
@@ -199,10 +199,10 @@ func TestFollowerGivesUpRetriesToMakeRoom(t *testing.T) {
 	p.commits(entryWithID(1, 5))
 	p.follows(3, 6)
 
-	if !p.Retries.MakeRoom(2, 2) || p.Retries.CanKeepOrder() {
+	if !p.Retries.makeRoom(2, 2) || p.Retries.canKeepOrder() {
 		t.Error("a follower that is within the limit has refused a proposal or given up its retries")
 	}
-	if !p.Retries.MakeRoom(3, 2) || !p.Retries.CanKeepOrder() {
+	if !p.Retries.makeRoom(3, 2) || !p.Retries.canKeepOrder() {
 		t.Error("a follower that is above the limit has refused a proposal or still waits for its retries")
 	}
 	p.commits(entryWithID(0, 6))
@@ -216,12 +216,12 @@ func TestLeaderGivesUpOnlyOvertakenAttemptsToMakeRoom(t *testing.T) {
 	}
 	p.Retries.Ready(p.now(), &raft.Ready{Entries: []*raftpb.Entry{entryWithID(3, 5)}})
 	p.idleReadys(1)
-	if p.Retries.MakeRoom(0, 2) {
+	if p.Retries.makeRoom(0, 2) {
 		t.Error("a leader has room while its dropped attempts may still be retried")
 	}
 
 	p.commits(entryWithID(3, 5))
-	if !p.Retries.MakeRoom(0, 1) {
+	if !p.Retries.makeRoom(0, 1) {
 		t.Error("a leader has no room because of attempts that were overtaken")
 	}
 }

@@ -43,10 +43,11 @@ type Retries struct {
 	sweepAt       time.Duration
 
 	// The state of a proposer with Config.OrderProposals.
+	queue    *Queue
 	sentTerm uint64            // term of the last attempt
 	latest   uint64            // serial number of the last attempt that was not reported as dropped
 	withheld map[uint64]uint64 // by serial number, the IDs of dropped attempts that precede latest
-	resumeAt time.Duration     // when Backoff ends at the latest
+	resumeAt time.Duration     // when backoff ends at the latest
 
 	// The state of a leader. leads is the latest term in which this process has led. It may be ahead of
 	// term, because a leader sends its messages before it has stored their Ready.
@@ -119,7 +120,7 @@ type watchedAttempt struct {
 }
 
 func newRetries(env *env) *Retries {
-	return &Retries{
+	r := &Retries{
 		env:      env,
 		serial:   firstSerial(env.cfg.Incarnation),
 		open:     map[uint64]attempt{},
@@ -127,6 +128,8 @@ func newRetries(env *env) *Retries {
 		watched:  map[uint64]*watchedAttempt{},
 		stepping: map[*raftpb.Message]*watchedAttempt{},
 	}
+	r.queue = &Queue{env: env, retries: r}
+	return r
 }
 
 // firstSerial returns the number from which a process counts its attempts. The leader's report of a drop can reach
@@ -246,11 +249,11 @@ func (r *Retries) forgetFunc(f func(attempt) bool) {
 	}
 }
 
-// MakeRoom reports whether the caller, which has queued the given bytes of proposals, may accept another. If
+// makeRoom reports whether a proposal may be accepted while the given bytes of others are queued. If
 // those or the open attempts exceed limit, a leader should refuse it. Plain raft might commit a follower's
 // proposal, so a follower gives up its retries instead, and its queue then has nothing to wait for. A limit
 // of 0 means no limit.
-func (r *Retries) MakeRoom(queued, limit uint64) bool {
+func (r *Retries) makeRoom(queued, limit uint64) bool {
 	if limit == 0 || max(queued, r.openBytes) <= limit {
 		return true
 	}
@@ -268,9 +271,9 @@ func (r *Retries) MakeRoom(queued, limit uint64) bool {
 	return max(queued, r.openBytes) <= limit
 }
 
-// CanKeepOrder reports whether a proposal would be sent now, by the same path as the following ones, and
-// without overtaking the retries of an earlier term. If not, the caller asks again after the next Ready.
-func (r *Retries) CanKeepOrder() bool {
+// canKeepOrder reports whether a proposal would be sent now, by the same path as the following ones, and
+// without overtaking the retries of an earlier term.
+func (r *Retries) canKeepOrder() bool {
 	// The fallback reaches any leader, even one that is not a peer or never completes a handshake.
 	hasPath := r.leader == r.cfg.Self || (r.cfg.Fallback && r.leader != 0)
 	if !hasPath {
@@ -283,9 +286,9 @@ func (r *Retries) CanKeepOrder() bool {
 	return r.sentTerm == r.term || !undecided
 }
 
-// Backoff returns how long new proposals should wait, although a Ready may end the wait sooner. After a drop
+// backoff returns how long new proposals should wait, although a Ready may end the wait sooner. After a drop
 // they wait for the outcome of the open attempts, none of which could be retried behind an appended proposal.
-func (r *Retries) Backoff(now time.Duration) time.Duration {
+func (r *Retries) backoff(now time.Duration) time.Duration {
 	if len(r.open) <= len(r.withheld) {
 		return 0
 	}
@@ -467,21 +470,6 @@ func (r *Retries) dropped(m *raftpb.Message) {
 	r.reportWithheld()
 }
 
-// Withdraw forgets this leader's own attempt m, which raft has certainly not received, with Config.OrderProposals.
-// The attempt would otherwise count in MakeRoom until further Readys, which an idle single voter does not have.
-func (r *Retries) Withdraw(m *raftpb.Message) {
-	id := r.cfg.ProposalID(m.Entries[0])
-	a, ok := r.open[id]
-	if !ok || a.serial != m.GetIndex() {
-		return
-	}
-
-	r.forget(id)
-	r.unlink(a)
-	delete(r.withheld, a.serial)
-	r.reportWithheld()
-}
-
 // reportWithheld reports the dropped attempts whose successors have all been dropped too. Any other retry could
 // follow a later proposal into the log, so that attempt stays open until it expires or its term ends.
 func (r *Retries) reportWithheld() {
@@ -503,7 +491,19 @@ func (r *Retries) reportDropped(id uint64) {
 	if r.cfg.OrderProposals {
 		r.unlink(a)
 	}
-	r.out.Lost = append(r.out.Lost, LostAttempt{Tag: a.tag, Reason: RetryDropped})
+	r.reportLost(a, RetryDropped)
+}
+
+// reportLost returns the proposal of a to its place in the queue, if it has one, and otherwise to the caller.
+func (r *Retries) reportLost(a attempt, reason RetryReason) {
+	switch c, queued := a.tag.(*Call); {
+	case !queued:
+		r.out.Lost = append(r.out.Lost, LostAttempt{Tag: a.tag, Reason: reason})
+	case c.Tag != nil:
+		r.out.Lost = append(r.out.Lost, LostAttempt{Tag: c.Tag, Reason: reason})
+	default:
+		r.queue.insert(c, reason)
+	}
 }
 
 // unlink removes a dropped attempt from the chain that reportWithheld follows.
@@ -566,7 +566,7 @@ func (r *Retries) findLost() {
 		if !a.wasSent() {
 			reason = RetryNotSent
 		}
-		r.out.Lost = append(r.out.Lost, LostAttempt{Tag: a.tag, Reason: reason})
+		r.reportLost(a, reason)
 	}
 }
 
