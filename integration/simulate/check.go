@@ -55,6 +55,7 @@ type checks struct {
 	early         earlyCheck        // early commit and quorum reads (C1 to Q1)
 	confirms      confirmCheck      // no stale leader is confirmed (L1)
 	once          onceCheck         // no put is committed twice (X1)
+	callOrder     callOrderCheck    // a Node's puts commit in their order (X4)
 	disks         diskCheck         // detection of disk rollbacks (H1 and H4)
 	rollbackVotes rollbackVoteCheck // votes of rolled-back members (H11)
 	queue         int               // queue limit of the ports, in bytes
@@ -84,6 +85,7 @@ func (k *checks) init(c *cluster) {
 	k.disks.c = c
 	k.rollbackVotes.c = c
 	k.once = onceCheck{}
+	k.callOrder.init()
 	k.early.heard = map[*node]time.Duration{}
 
 	if c.cfg.Elections != election.Off {

@@ -163,6 +163,13 @@ func (cs *clients) readBack(put *call) {
 // sendBallast sends m a put of the given size for which no client waits. It writes no register, because hundreds
 // of concurrent writes would make the history too costly to check.
 func (cs *clients) sendBallast(m *member, size int) {
+	put := cs.newBallast(m)
+	cmd := command{number: put.number, key: put.key}
+	m.node.propose(put, cmd.encode(size))
+}
+
+// newBallast records a call at m for which no client waits.
+func (cs *clients) newBallast(m *member) *call {
 	put := &call{
 		cs:     cs,
 		number: uint64(len(cs.calls) + 1),
@@ -173,9 +180,7 @@ func (cs *clients) sendBallast(m *member, size int) {
 		over:   true,
 	}
 	cs.calls = append(cs.calls, put)
-
-	cmd := command{number: put.number, key: put.key}
-	m.node.propose(put, cmd.encode(size))
+	return put
 }
 
 // send passes the call to m, and reports whether m accepted it.

@@ -38,6 +38,7 @@ type cluster struct {
 	faultsPausedUntil time.Duration
 	kernelRNG         *rand.Rand
 	sampleRNG         *rand.Rand
+	lateRNG           *rand.Rand
 	clients           *clients
 	report            Report
 	lostAt            time.Duration // when the leader crashed or was paused; -1 if it was not
@@ -91,6 +92,7 @@ func newCluster(cfg Config) (*cluster, error) {
 		cut:       map[[2]*member]int{},
 		links:     map[[2]*member]sim.Faults{},
 		sampleRNG: stream(cfg.Seed, streamSamples),
+		lateRNG:   stream(cfg.Seed, streamLate),
 		ongoing:   map[string]int{},
 		kernelRNG: stream(cfg.Seed, streamKernels),
 		rng:       stream(cfg.Seed, streamCluster),
@@ -266,6 +268,7 @@ func Run(cfg Config) (*Report, error) {
 	if cfg.priority == nil && hasRandomPriorities(cfg.Seed) {
 		cfg.priority = randomPriorities(cfg.Seed)
 	}
+	cfg.library = cfg.library || cfg.isLibrarySeed()
 
 	c, err := newCluster(cfg)
 	if err != nil {
@@ -294,6 +297,9 @@ func (c *cluster) run() {
 	schedule := c.schedule(end - calm)
 	c.inject(schedule)
 	c.clients.start()
+	if c.cfg.library {
+		c.clients.startRuns()
+	}
 
 	needsProposals := func() bool { return c.report.Acked < c.cfg.Proposals && c.net.Now() < maxSimulated }
 	for c.net.Now() < end || needsProposals() {
@@ -343,6 +349,9 @@ func (c *cluster) exercised() {
 	}
 	if c.cfg.Audit && c.cfg.Members > 1 && r.AuditPackets == 0 {
 		c.fail("exercised", "auditing is enabled, but no member sent a signed audit statement")
+	}
+	if c.cfg.library && r.HeldAttempts == 0 {
+		c.fail("exercised", "the members run as Nodes, but no leader held an attempt for group commit")
 	}
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
@@ -80,6 +81,8 @@ type Config struct {
 	log    *labLog
 	attack *attackRun
 	hooks  hooks
+	// library makes all members run as a raftdv.Node does; see library.go.
+	library bool
 	// priority, if not nil, replaces LeaderPriority for the member with the given index.
 	priority func(rank int) int
 }
@@ -95,8 +98,9 @@ type hooks struct {
 	health         func(*health.Local) // alters the measurements of each node
 	persist        func(m *member, w *write)
 	apply          func(m *member, index uint64, cmd *command)
-	sendBeforeSync func(m *member) bool // send responses before the write is durable
-	staleReads     func(m *member) bool // serve reads from local state without ReadIndex
+	sendBeforeSync func(m *member) bool                  // send responses before the write is durable
+	staleReads     func(m *member) bool                  // serve reads from local state without ReadIndex
+	release        func(n *node, held []*raftpb.Message) // alters the attempts that a Node passes to raft
 	network        func(*sim.Config)
 	schedule       func([]Fault) []Fault
 	barrier        func(n *node, s fabric.Timestamp) fabric.Timestamp

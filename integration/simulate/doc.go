@@ -11,6 +11,7 @@
 //
 // cluster.go implements a run and node.go one incarnation of a member. drive.go and frames.go
 // connect raft, the engine and the ports. disk.go is the storage model and clients.go the workload.
+// library.go has what differs in the seeds whose members run as a raftdv.Node does.
 // schedule.go and faults_*.go inject faults, and check_*.go check the invariants.
 //
 // # Requirements for callers

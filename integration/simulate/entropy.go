@@ -51,6 +51,8 @@ const (
 	streamRollbacks  = 1<<32 + 3
 	streamOverloads  = 1<<32 + 4
 	streamSamples    = 1<<32 + 5
+	streamRuns       = 1<<32 + 6
+	streamLate       = 1<<32 + 7
 	streamPriorities = 1 << 34 // plus the member's rank
 	streamPairs      = 1 << 33 // plus lowerID<<16 + higherID
 	streamKeys       = 1 << 41 // plus memberID<<20 + incarnation

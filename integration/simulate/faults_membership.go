@@ -101,6 +101,7 @@ func (r *replacement) next() {
 		}
 
 		if len(r.steps) > 0 {
+			l.node.release()
 			_ = l.node.rn.ProposeConfChange(r.steps[0]) // A rejected proposal is retried.
 			l.node.settle()
 		}

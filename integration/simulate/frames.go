@@ -261,6 +261,8 @@ func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalH
 		n.eng.Returned(n.instant(), from, m, h.Until)
 	case h.Number != 0 && !n.features.Proposals.IsNew(from, &h):
 		// The proposal is a duplicate, or from or for an unknown instance.
+	case n.c.cfg.library && m.GetType() == raftpb.MsgProp:
+		n.sequence(from, m, h)
 	case engine.IsAttempt(m):
 		n.offerAttempt(from, m)
 	default:

@@ -38,7 +38,10 @@ func invariantRuns() (runs []Config) {
 		rolledBack := defaults
 		rolledBack.Rollbacks = 2
 
-		runs = append(runs, ordered, late, rolledBack)
+		nodes := defaults
+		nodes.Seed = librarySeed(defaults.Seed)
+
+		runs = append(runs, ordered, late, rolledBack, nodes)
 	}
 
 	// Only a run that goes on for minutes after its faults checks E7.
@@ -74,7 +77,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 
 	caught := map[string]int{}
 	planted := map[string]int{}
-	allPlants := slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants,
+	allPlants := slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants, libraryPlants,
 		diskPlants, rollbackVotePlants, auditPlants, healthPlants, placementPlants)
 	for _, p := range allPlants {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {

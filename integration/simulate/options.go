@@ -114,7 +114,7 @@ func (n *node) engineConfig() engine.Config {
 			relayRoute:  {Relay: true, MaxFrame: frameLimit},
 		},
 		// Rafthttp needs the direct link too, so whatever falls back to it is lost.
-		Rafthttp:     true,
+		Rafthttp:     !c.library,
 		ProposalID:   proposalID,
 		SignEntries:  n.signEntries,
 		KnowsMembers: c.Elections != election.Off || c.Relays || c.Health,
@@ -127,6 +127,10 @@ func (n *node) engineConfig() engine.Config {
 		process.Timers.SuspectAfter = c.lab.SuspectAfter
 	}
 	cfg := n.options.Config(process)
+	if c.library {
+		cfg.OrderProposals = true
+		cfg.MaxRetryBytes = c.maxRetryBytes()
+	}
 	if c.usesLeases() {
 		cfg.MayCommitEarly = func(e *raftpb.Entry) bool { return !isFenced(e) }
 	}

@@ -91,6 +91,7 @@ func (n *node) requestTransfer(to *member, byOperator bool) {
 	n.take()
 
 	n.c.checks.bestLeader.requested(n, to, byOperator)
+	n.release()
 	n.rn.TransferLeader(uint64(to.id))
 	n.features.Transfers.EndRequest(n.instant())
 	n.settle()

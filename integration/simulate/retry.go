@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
@@ -11,12 +12,18 @@ import (
 
 const checkX1 = "X1"
 
-// proposalID returns the number of the put in an entry, or 0 if the entry is not a put.
+// proposalID returns the number of the call that has proposed an entry, or 0 if there is none.
 func proposalID(e *raftpb.Entry) uint64 {
-	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
+	data := e.GetData()
+	if e.GetType() == raftpb.EntryConfChangeV2 {
+		var cc raftpb.ConfChangeV2
+		_ = proto.Unmarshal(data, &cc)
+		data = cc.Context
+	}
+	if len(data) == 0 {
 		return 0
 	}
-	cmd, _ := decodeCommand(e.GetData())
+	cmd, _ := decodeCommand(data)
 	return cmd.number
 }
 
@@ -31,12 +38,7 @@ type proposal struct {
 func (n *node) attempt(p *proposal) bool {
 	own, frames, bound := n.eng.Propose(n.instant(), p.entry, n.m.clock()+callTimeout, p, nil)
 	if !bound {
-		err := n.rn.Step(&raftpb.Message{
-			Type:    raftpb.MsgProp.Enum(),
-			From:    new(uint64(n.m.id)),
-			Entries: []*raftpb.Entry{{Data: p.entry.Data}},
-		})
-		return err == nil
+		return n.proposeUnbound(p.entry)
 	}
 
 	if own != nil {
@@ -52,6 +54,17 @@ func (n *node) attempt(p *proposal) bool {
 		})
 	}
 	return true
+}
+
+// proposeUnbound proposes e through raft, and reports whether raft has taken it.
+func (n *node) proposeUnbound(e *raftpb.Entry) bool {
+	n.release()
+	err := n.rn.Step(&raftpb.Message{
+		Type:    raftpb.MsgProp.Enum(),
+		From:    new(uint64(n.m.id)),
+		Entries: []*raftpb.Entry{{Type: e.Type, Data: e.Data}},
+	})
+	return err == nil
 }
 
 // batchDelay is how long a member takes to send a batch of attempts. It is far longer than in the transport, so that
@@ -77,22 +90,33 @@ func (n *node) offerAttempt(from fabric.MemberID, m *raftpb.Message) {
 // retry proposes a lost put again unless the call's timeout has passed. It does so even if the call
 // has completed, because an application may be slow to cancel its context.
 func (n *node) retry(lost engine.LostAttempt) {
+	n.countRetry(lost.Reason)
 	var pause time.Duration
-	switch lost.Reason {
-	case engine.RetryDropped:
-		n.c.report.DropRetries++
+	if lost.Reason == engine.RetryDropped {
 		pause = engine.RetryPause
-	case engine.RetryTermEnded:
-		n.c.report.Retries++
+	}
+
+	submit := n.attempt
+	if n.c.cfg.library {
+		submit = n.enqueue
 	}
 
 	p := lost.Tag.(*proposal)
 	n.sim.After(pause, func() {
 		if n.c.net.Now() < p.call.at+callTimeout {
-			n.attempt(p)
+			submit(p)
 			n.settle()
 		}
 	})
+}
+
+func (n *node) countRetry(reason engine.RetryReason) {
+	switch reason {
+	case engine.RetryDropped:
+		n.c.report.DropRetries++
+	case engine.RetryTermEnded:
+		n.c.report.Retries++
+	}
 }
 
 // onceCheck checks that no put is committed twice (invariant X1). It maps the number of each put to

@@ -91,6 +91,9 @@ func (s *Summary) add(r *Report) {
 	z.Retries += r.Retries
 	z.DropRetries += r.DropRetries
 	z.Batches += r.Batches
+	z.OrderedPuts += r.OrderedPuts
+	z.RefusedPuts += r.RefusedPuts
+	z.HeldAttempts += r.HeldAttempts
 
 	z.Views += r.Views
 	z.SyntheticFrames += r.SyntheticFrames
