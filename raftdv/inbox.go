@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/groupcommit"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // An inbox holds up to maxInputs inputs of each urgency, with up to about maxInputBytes of entries. Further ones
@@ -25,18 +26,27 @@ type urgency uint8
 const (
 	// none is below the urgency of any input.
 	none urgency = iota
-	// forAppend is that of an attempt, which matters only if the leader may append.
+	// forAppend is that of a leader's proposals and attempts, which matter only if the leader may append.
 	forAppend
 	// forReady is that of a peer's message, which matters only if raft may make a Ready.
 	forReady
-	// atOnce is that of a call.
+	// atOnce is that of a function, and of a follower's proposal.
 	atOnce
 )
 
-// An input is a message for raft, or else a function to call on raft's goroutine.
+// An input is a message for raft, a proposal of this member, or a function to call on raft's goroutine.
 type input struct {
-	m *raftpb.Message
-	f func()
+	m    *raftpb.Message
+	call *transport.Call
+	f    func()
+}
+
+// size returns the bytes of data in the entries of in.
+func (in input) size() uint64 {
+	if in.call != nil {
+		return uint64(len(in.call.Entry.GetData()))
+	}
+	return dataSize(in.m.GetEntries())
 }
 
 // An inbox is the queue of inputs for raft's goroutine. It wakes that goroutine only for those that it can act on,
@@ -99,7 +109,7 @@ func (q *inbox) addAndUnlock(in input, u urgency) {
 	q.inputs = append(q.inputs, in)
 	used := &q.used[u]
 	used.inputs++
-	used.bytes += dataSize(in.m.GetEntries())
+	used.bytes += in.size()
 
 	// So many attempts end the leader's wait for a commit.
 	if used.bytes > groupcommit.MaxBytes {

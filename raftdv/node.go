@@ -145,7 +145,10 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, bootstrap bool) (*Node
 		return nil, err
 	}
 
-	n.wg.Go(n.run)
+	n.wg.Go(func() {
+		n.run()
+		n.raft.submitLastCalls()
+	})
 	n.wg.Go(n.reviewReadmissions)
 	go n.supervise(failures)
 	return n, nil
@@ -184,6 +187,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, bootstrap bool, failures c
 	cfg.Log = n.storage
 	cfg.Health = &transport.HealthConfig{Program: (*healthProgram)(n)}
 	cfg.QueuesAttempts = true
+	cfg.Submitter = (*submitter)(n)
 	cfg.MaxRetryBytes = n.limit.max
 	cfg.ReceiveSnapshot = n.receiveSnapshot
 	cfg.IgnoreRollbacks = n.cfg.DisableRollbackDetection
@@ -194,6 +198,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, bootstrap bool, failures c
 		return pos.term, pos.lastTerm, pos.lastIndex
 	}
 	n.transport, err = transport.Open(fabric.MemberID(c.ID), n.cfg.Dir, cfg, (*receiver)(n), failures)
+	n.raft.submit = n.transport.Submit
 	n.raft.stepAttempts = func(attempts []*raftpb.Message) {
 		n.transport.StepAttempts(attempts, c.MaxSizePerMsg, n.raft.step)
 	}

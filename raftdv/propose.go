@@ -66,11 +66,11 @@ var ErrNotLeader = errors.New("this member does not lead in that term")
 // With raft.Config.DisableProposalForwarding, nothing is retried, and a member that does not lead returns
 // raft.ErrProposalDropped.
 func (n *Node) Propose(ctx context.Context, data []byte) error {
-	return n.propose(ctx, transport.Proposal{
-		Entry:        &raftpb.Entry{Data: data},
-		LimitedBytes: uint64(len(data)),
-		Unbound:      func(ctx context.Context) error { return n.raft.Propose(ctx, data) },
-	})
+	p := transport.Proposal{Entry: &raftpb.Entry{Data: data}, LimitedBytes: uint64(len(data))}
+	if n.cfg.DisableRetry {
+		p.Unbound = func(ctx context.Context) error { return n.raft.Propose(ctx, data) }
+	}
+	return n.propose(ctx, p)
 }
 
 // ProposeInTerm appends data to the log if this member leads in the given term, and otherwise returns [ErrNotLeader].
@@ -181,6 +181,20 @@ func (n *Node) propose(ctx context.Context, p transport.Proposal) error {
 	}
 	return err
 }
+
+// A submitter is the view of a Node that takes the transport's accepted proposals to raft's goroutine.
+type submitter Node
+
+func (s *submitter) Queue(ctx context.Context, c *transport.Call) error {
+	// A follower sends its proposals even while the program has a Ready.
+	u := atOnce
+	if s.leader.Load().self {
+		u = forAppend
+	}
+	return s.raft.addProposal(ctx, input{call: c}, u)
+}
+
+func (s *submitter) Wake() { s.raft.inbox.post(s.raft.submitCalls) }
 
 // retryDeadline returns the time at which the retries of a request end.
 func (n *Node) retryDeadline(ctx context.Context) time.Time {

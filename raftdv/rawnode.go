@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/groupcommit"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // A rawNode takes the place of a raft.Node. Its exported methods are those of that interface, and only queue
@@ -25,12 +26,15 @@ type rawNode struct {
 	ticks   atomic.Int32 // in the inbox
 	stalled atomic.Bool  // unled is not empty
 
-	// stepAttempts passes attempts to rn. It is set before Node.run starts.
+	// submit is Transport.Submit, and stepAttempts passes attempts to rn. They are set before Node.run starts.
+	submit       func([]*transport.Call, []*raftpb.Message) []*raftpb.Message
 	stepAttempts func([]*raftpb.Message)
 
 	// Node.run owns the fields below.
 	rn        *raft.RawNode
 	spare     []input
+	calls     []*transport.Call // proposals that have left the inbox, but not reached the transport
+	submitted []*raftpb.Message // a buffer for the results of submit
 	held      []*raftpb.Message // attempts that have left the inbox
 	heldBytes uint64
 	unled     []*raftpb.Message // other proposals, which wait for a leader
@@ -71,27 +75,72 @@ func newRawNode(c *raft.Config, peers []raft.Peer, bootstrap bool, stopped <-cha
 func (r *rawNode) drain() {
 	inputs := r.inbox.take(r.spare)
 	for _, in := range inputs {
-		switch {
-		case in.f != nil:
-			in.f()
-		case engine.IsAttempt(in.m):
-			r.held = append(r.held, in.m)
-			r.heldBytes += dataSize(in.m.Entries)
-		case in.m.GetType() == raftpb.MsgProp:
-			r.unled = append(r.unled, in.m)
-			r.resume()
-		case in.m.GetType() == raftpb.MsgTransferLeader:
-			r.release() // Raft would drop the earlier attempts during the transfer.
-			r.step(in.m)
-		default:
-			r.step(in.m)
+		if in.call != nil {
+			r.calls = append(r.calls, in.call)
+			continue
 		}
+
+		// The calls are submitted together, but nothing that depends on their order may overtake them.
+		if len(r.calls) > 0 && (in.f != nil || endsHolding(in.m)) {
+			r.submitCalls()
+		}
+		if in.f != nil {
+			in.f()
+		} else {
+			r.receive(in.m)
+		}
+	}
+	if len(r.calls) > 0 {
+		r.submitCalls()
 	}
 	clear(inputs)
 	r.spare = inputs[:0]
 
 	if len(r.unled) > 0 || r.led != nil {
 		r.resume()
+	}
+}
+
+// endsHolding reports whether m is a proposal that is no attempt, or a request to transfer leadership.
+func endsHolding(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgTransferLeader || (m.GetType() == raftpb.MsgProp && !engine.IsAttempt(m))
+}
+
+// receive passes m to raft, unless it is a proposal that must wait.
+func (r *rawNode) receive(m *raftpb.Message) {
+	switch {
+	case engine.IsAttempt(m):
+		r.held = append(r.held, m)
+		r.heldBytes += dataSize(m.Entries)
+	case m.GetType() == raftpb.MsgProp:
+		r.unled = append(r.unled, m)
+		r.resume()
+	case m.GetType() == raftpb.MsgTransferLeader:
+		r.release() // Raft would drop the earlier attempts during the transfer.
+		r.step(m)
+	default:
+		r.step(m)
+	}
+}
+
+// submitCalls passes the calls that have left the inbox to the transport, which also makes the retries that are due.
+func (r *rawNode) submitCalls() {
+	r.submitted = r.submit(r.calls, r.submitted[:0])
+	clear(r.calls)
+	r.calls = r.calls[:0]
+
+	for _, m := range r.submitted {
+		r.receive(m)
+	}
+	clear(r.submitted)
+}
+
+// submitLastCalls lets a follower that stops send the proposals that it has accepted. Node.run must have returned.
+func (r *rawNode) submitLastCalls() {
+	for _, in := range r.inbox.take(nil) {
+		if in.call != nil {
+			r.submit([]*transport.Call{in.call}, nil)
+		}
 	}
 }
 
@@ -184,13 +233,17 @@ func (r *rawNode) Step(ctx context.Context, m *raftpb.Message) error {
 	if engine.IsAttempt(m) {
 		return r.inbox.add(ctx, input{m: m}, forAppend)
 	}
+	return r.addProposal(ctx, input{m: m}, atOnce)
+}
 
+// addProposal queues an input that may end up in unled. It blocks while earlier ones wait there.
+func (r *rawNode) addProposal(ctx context.Context, in input, u urgency) error {
 	if r.stalled.Load() {
 		if err := r.withLeader(ctx, func() error { return nil }); err != nil {
 			return err
 		}
 	}
-	return r.inbox.add(ctx, input{m: m}, atOnce)
+	return r.inbox.add(ctx, in, u)
 }
 
 // withLeader returns the result of calling f on the goroutine of Node.run, as soon as raft has a leader.

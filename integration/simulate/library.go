@@ -29,6 +29,9 @@ func (c *Config) maxRetryBytes() uint64 { return c.Seed % 2 * (512 << 10) }
 
 // libraryState is the state that a node has only as a Node.
 type libraryState struct {
+	inbox      []*engine.Call // the accepted calls that raft's loop has not taken yet
+	inboxBytes uint64
+
 	pacer     groupcommit.Pacer
 	held      []*raftpb.Message // the attempts that wait to enter raft
 	heldBytes uint64
@@ -43,7 +46,8 @@ type libraryState struct {
 // yieldTime is how long raft's loop lets the callers run at a time.
 const yieldTime = 100 * time.Microsecond
 
-// enqueue passes a proposal to the engine's queue, and reports whether it was accepted.
+// enqueue reports whether a proposal is accepted, and puts it in the inbox if so. A leader's waits there for the end of
+// the present Ready.
 func (n *node) enqueue(p *proposal) bool {
 	c := &engine.Call{Entry: p.entry, Deadline: n.m.clock() + callTimeout}
 	if p.entry.GetType() == raftpb.EntryNormal {
@@ -52,17 +56,29 @@ func (n *node) enqueue(p *proposal) bool {
 		c.Tag = p // The retry of a configuration change loses its place.
 	}
 
-	if c.LimitedBytes != 0 && !n.features.Queue.Admit(n.instant(), 0) {
+	if c.LimitedBytes != 0 && !n.features.Queue.Admit(n.instant(), n.library.inboxBytes) {
 		n.c.report.RefusedPuts++
 		return false
 	}
-	n.features.Queue.Add(n.instant(), c)
-	n.submit()
+	n.library.inbox = append(n.library.inbox, c)
+	n.library.inboxBytes += c.LimitedBytes
+	if !n.leads {
+		n.submit()
+	}
 	return true
 }
 
-// submit attempts the calls that are due.
+// submit passes the calls in the inbox to the engine's queue, and attempts those that are due.
 func (n *node) submit() {
+	l := &n.library
+	calls := l.inbox
+	l.inbox = nil
+	l.inboxBytes = 0
+	for _, c := range calls {
+		n.features.Queue.Add(n.instant(), c)
+	}
+
+	var unbound []*raftpb.Entry
 	var frames []engine.Frame
 	for c := n.eng.NextCall(n.instant()); c != nil; c = n.eng.NextCall(n.instant()) {
 		n.countRetry(c.Reason)
@@ -71,12 +87,16 @@ func (n *node) submit() {
 		var bound bool
 		own, frames, bound = n.eng.Propose(n.instant(), c.Entry, c.Deadline, c, frames)
 		if !bound {
-			n.proposeUnbound(c.Entry)
+			unbound = append(unbound, c.Entry)
 		} else if own != nil {
 			n.hold(own)
 		}
 	}
 	n.transmit(frames)
+
+	for _, e := range unbound {
+		n.proposeUnbound(e)
+	}
 }
 
 // The simulated link keeps its order, but a real proposal can be late, because it takes another port or its datagram
@@ -124,9 +144,13 @@ func (n *node) hold(m *raftpb.Message) {
 	n.library.heldBytes += dataSize(m.Entries)
 }
 
-// release passes the held attempts to raft. It must precede any other proposal, and a request for a transfer.
+// release passes the calls in the inbox and the held attempts on to raft. It must precede any other proposal, and a
+// request for a transfer.
 func (n *node) release() {
 	l := &n.library
+	if len(l.inbox) > 0 {
+		n.submit()
+	}
 	if h := n.c.cfg.hooks.release; h != nil {
 		h(n, l.held)
 	}
@@ -147,6 +171,9 @@ func (n *node) pace() bool {
 		return false
 	}
 
+	if len(l.inbox) > 0 {
+		n.submit()
+	}
 	backlog := groupcommit.Backlog{Count: len(l.held), Bytes: l.heldBytes}
 	switch l.pacer.Next(n.m.clock(), backlog, n.rn.HasReady()) {
 	case groupcommit.Append:

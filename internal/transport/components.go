@@ -154,7 +154,7 @@ func (t *Transport) assemble() {
 		slowLog:    rate.Sometimes{Interval: logInterval},
 	}
 	t.proposer = proposer{env: e, driver: driver, stepper: &t.stepper, sender: &t.sender, wake: newSignal()}
-	t.proposer.queue = proposalQueue{slots: make(chan struct{}, maxWaitingCalls), wake: newSignal()}
+	t.proposer.intake.slots = make(chan struct{}, maxWaitingCalls)
 	t.reads = quorumReads{env: e, driver: driver}
 	t.confirmer = confirmer{env: e, driver: driver}
 	t.monitor = monitor{env: e, peers: peers, driver: driver, requests: &t.requests}
@@ -182,9 +182,6 @@ func (t *Transport) startWorkers() {
 	t.wg.Go(t.requests.run)
 	t.wg.Go(t.inOrder.run)
 	t.wg.Go(t.proposer.run)
-	if t.cfg.OrderProposals {
-		t.wg.Go(t.proposer.runQueue)
-	}
 }
 
 // newReceiver returns the handler that processes the frames, acks and link changes that arrive on

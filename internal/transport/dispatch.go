@@ -30,7 +30,7 @@ func (t *Transport) dispatch(out engine.Output) {
 		t.proposer.addLost(out.Lost)
 	}
 	if out.ProposalsDue {
-		chans.Signal(t.proposer.queue.wake)
+		t.cfg.Submitter.Wake()
 	}
 	if out.Audit != nil {
 		t.audit.Queue(out.Audit)

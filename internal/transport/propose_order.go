@@ -2,6 +2,8 @@ package transport
 
 import (
 	"context"
+	"sync/atomic"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -11,24 +13,60 @@ import (
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// maxWaitingCalls limits the proposals that wait in the engine's queue for their first attempt. Further calls of
-// Propose block. The engine limits those that wait for a retry.
-const maxWaitingCalls = 1 << 16
+// With Config.OrderProposals, Propose only decides whether a proposal is accepted, and normally needs no lock for that.
+// One goroutine of the program, the Submitter's, then takes the accepted calls through the engine's queue, many at a
+// time. First attempts and retries all leave by that goroutine, so none can overtake another on its way to raft.
 
-// A proposalQueue runs the engine's queue, with Config.OrderProposals.
-type proposalQueue struct {
-	slots chan struct{} // holds a value for each proposal that waits for its first attempt
-	wake  chan struct{} // signaled when the first proposal is due
-	// submitting means that a proposal has left the queue, but may not have reached raft. driver.mu guards it.
-	submitting bool
+// A Submitter is the part of the program that calls Transport.Submit.
+type Submitter interface {
+	// Queue must pass c to Submit, after the calls that it has queued earlier, unless it returns an error or the
+	// program stops. It may block until ctx is done.
+	Queue(ctx context.Context, c *Call) error
+	// Wake asks for a call of Submit, which is needed even without calls. It is called with a lock held, at most
+	// once between two of those, and must not block.
+	Wake()
 }
 
-// attemptInOrder queues p, and submits the proposals that are due.
-func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
-	q := &pr.queue
-	if !chans.Offer(q.slots, struct{}{}) {
+// A Call is a proposal that Propose has accepted.
+type Call struct {
+	engine.Call
+	until time.Time // from which Submit computes the deadline
+}
+
+const (
+	// maxWaitingCalls limits the accepted proposals that wait for their first attempt. Further calls of Propose block.
+	// The engine limits those that wait for a retry.
+	maxWaitingCalls = 1 << 16
+
+	// Submit releases driver.mu after maxTurnCalls calls, or maxTurnBytes of their data, so that a long queue does not
+	// delay heartbeats.
+	maxTurnCalls = 256
+	maxTurnBytes = 1 << 20
+)
+
+// A callIntake holds what the callers of Propose need to know of the engine's queue.
+type callIntake struct {
+	slots chan struct{} // holds a value for each proposal that waits for its first attempt
+
+	// pending is the sum of LimitedBytes over the calls on their way to the engine. inEngine is at least Queue.Bytes,
+	// which only Submit raises. A call counts in inEngine before it leaves pending.
+	pending  atomic.Uint64
+	inEngine atomic.Uint64
+}
+
+// keepsOrder reports whether proposals pass through the engine's queue.
+func (pr *proposer) keepsOrder() bool { return pr.cfg.OrderProposals && pr.cfg.ProposalID != nil }
+
+// accept passes p to the Submitter, unless it returns an error.
+func (pr *proposer) accept(ctx context.Context, p Proposal) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	a := &pr.intake
+	if !chans.Offer(a.slots, struct{}{}) {
 		select {
-		case q.slots <- struct{}{}:
+		case a.slots <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-pr.ctx.Done():
@@ -36,70 +74,109 @@ func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
 		}
 	}
 
-	window := p.window(ctx)
-	c := &engine.Call{Entry: p.Entry, LimitedBytes: p.LimitedBytes}
+	c := &Call{Call: engine.Call{Entry: p.Entry, LimitedBytes: p.LimitedBytes}, until: p.Until}
 	if p.Lost != nil || p.MayRetry != nil {
-		c.Tag = p
+		c.Tag = &proposeCall{Proposal: p}
 	}
 
+	err := raft.ErrProposalDropped
+	if pr.reserve(p.LimitedBytes) {
+		err = pr.cfg.Submitter.Queue(ctx, c)
+	}
+	if err != nil {
+		a.pending.Add(-p.LimitedBytes)
+		<-a.slots
+	}
+	return err
+}
+
+// reserve counts size as pending, and reports whether the engine admits a proposal of that size.
+func (pr *proposer) reserve(size uint64) bool {
+	a, limit := &pr.intake, pr.cfg.MaxRetryBytes
+	others := a.pending.Add(size) - size
+	if size == 0 || limit == 0 || others+a.inEngine.Load() <= limit {
+		return true
+	}
+
+	var admitted bool
 	pr.driver.lockForWrite()
-	e, now := pr.driver.engine, pr.driver.now()
-	if p.LimitedBytes != 0 && !e.Queue.Admit(now, 0) {
-		pr.driver.mu.Unlock()
-		<-q.slots
-		return raft.ErrProposalDropped
-	}
-
-	c.Deadline = now.Mono + window
-	e.Queue.Add(now, c)
-	return pr.drainAndUnlock(ctx, now, c)
-}
-
-// runQueue submits the queued proposals when they become due.
-func (pr *proposer) runQueue() {
-	for chans.Await(pr.ctx, pr.queue.wake) {
-		pr.driver.lockForWrite()
-		_ = pr.drainAndUnlock(pr.ctx, pr.driver.now(), nil)
-	}
-}
-
-// drainAndUnlock submits proposals until none is due, unless another goroutine does. The caller must hold driver.mu.
-// ctx and the result belong to the call own, which may be nil.
-func (pr *proposer) drainAndUnlock(ctx context.Context, now endpoint.Instant, own *engine.Call) (err error) {
 	defer pr.driver.mu.Unlock()
-	q, e := &pr.queue, pr.driver.engine
-	if q.submitting {
-		return nil
-	}
+	pr.driver.inputLocked(func(e *engine.Engine, now endpoint.Instant) {
+		admitted = e.Queue.Admit(now, a.pending.Load()-size)
+		a.inEngine.Store(e.Queue.Bytes())
+	})
+	return admitted
+}
 
-	q.submitting = true
-	defer func() { q.submitting = false }()
-	for {
-		unsent := e.Queue.Unsent()
+// Submit passes calls to the engine's queue, and makes the attempts that are due. It sends those for another member.
+// It appends the messages for this member's raft to dst, which the caller must pass on in that order: a leader's
+// attempts, which go to StepAttempts, and ordinary proposals for a leader that takes no attempts.
+//
+// Only one goroutine may call Submit. It never waits for raft.
+func (t *Transport) Submit(calls []*Call, dst []*raftpb.Message) []*raftpb.Message {
+	s := submission{proposer: &t.proposer, calls: calls, forRaft: dst}
+	for !s.done {
+		frames := scratches.Get().(*scratch)
+		t.driver.input(func(e *engine.Engine, now endpoint.Instant) { frames.frames = s.turn(e, now, frames.frames) })
+		t.sender.transmit(frames)
+	}
+	return s.forRaft
+}
+
+// A submission is the state of one call of Submit.
+type submission struct {
+	*proposer
+	calls   []*Call // those that the engine does not have yet
+	forRaft []*raftpb.Message
+	done    bool
+}
+
+// turn does as much as one turn at driver.mu allows, and appends the frames to send to dst.
+func (s *submission) turn(e *engine.Engine, now endpoint.Instant, dst []engine.Frame) []engine.Frame {
+	s.driver.checkStall(now) // Otherwise new writes would need the lock just to ask.
+	wall := time.Now()
+	unsent := e.Queue.Unsent()
+
+	var added, attempted uint64 // bytes
+	for i := 0; i < maxTurnCalls && attempted < maxTurnBytes && !s.done; i++ {
+		// A call is added only when no other is due, so that it does not expire behind those that came with it.
 		c := e.Queue.Next(now)
-		for range unsent - e.Queue.Unsent() {
-			<-q.slots
-		}
-		if c == nil {
-			pr.driver.rearm(now)
-			return err
+		if c == nil && len(s.calls) > 0 {
+			next := s.calls[0]
+			s.calls = s.calls[1:]
+			next.Deadline = now.Mono + next.until.Sub(wall)
+			added += next.LimitedBytes
+			unsent++
+
+			e.Queue.Add(now, &next.Call)
+			c = e.Queue.Next(now)
 		}
 
-		p := &proposeCall{Proposal: Proposal{Entry: c.Entry, Unbound: func(ctx context.Context) error {
-			return pr.raft.Process(ctx, &raftpb.Message{
-				Type:    raftpb.MsgProp.Enum(),
-				From:    new(uint64(pr.self())),
-				Entries: []*raftpb.Entry{c.Entry},
-			})
-		}}}
-		pr.count(c.Reason)
-		if c == own {
-			err = pr.submitAndUnlock(ctx, p, c.Deadline-now.Mono, c)
-		} else {
-			_ = pr.submitAndUnlock(pr.ctx, p, c.Deadline-now.Mono, c) // It fails only if the member stops.
+		if c != nil {
+			attempted += uint64(len(c.Entry.GetData()))
+			dst = s.attempt(e, now, c, dst)
 		}
-
-		pr.driver.lockForWrite()
-		now = pr.driver.now()
+		s.done = c == nil && len(s.calls) == 0
 	}
+
+	s.intake.inEngine.Store(e.Queue.Bytes())
+	s.intake.pending.Add(-added)
+	for range unsent - e.Queue.Unsent() {
+		<-s.intake.slots
+	}
+	return dst
+}
+
+// attempt makes an attempt for c, and appends its frame, if any, to dst.
+func (s *submission) attempt(e *engine.Engine, now endpoint.Instant, c *engine.Call, dst []engine.Frame) []engine.Frame {
+	s.count(c.Reason)
+
+	m, dst, bound := e.Propose(now, c.Entry, c.Deadline, c, dst)
+	if !bound {
+		m = &raftpb.Message{Type: raftpb.MsgProp.Enum(), Entries: []*raftpb.Entry{c.Entry}}
+	}
+	if m != nil {
+		s.forRaft = append(s.forRaft, m)
+	}
+	return dst
 }

@@ -30,7 +30,7 @@ func (q *Proposals) addToBatch(f Frame, dst []Frame) []Frame {
 
 // mayWait reports whether the attempt in f may wait for others.
 func (q *Proposals) mayWait(f *Frame) bool {
-	// Ordered proposals are submitted one at a time, so no other would join.
+	// Ordered proposals need no batch, because their caller sends all that are due together.
 	if q.cfg.OrderProposals || len(q.retries.open) <= busyAttempts || len(q.retries.open) > overloadAttempts {
 		return false
 	}

@@ -199,10 +199,10 @@ func TestFollowerGivesUpRetriesToMakeRoom(t *testing.T) {
 	p.commits(entryWithID(1, 5))
 	p.follows(3, 6)
 
-	if !p.Retries.makeRoom(2, 2) || p.Retries.canKeepOrder() {
+	if !p.Retries.makeRoom(2, 0, 2) || p.Retries.canKeepOrder() {
 		t.Error("a follower that is within the limit has refused a proposal or given up its retries")
 	}
-	if !p.Retries.makeRoom(3, 2) || !p.Retries.canKeepOrder() {
+	if !p.Retries.makeRoom(3, 0, 2) || !p.Retries.canKeepOrder() {
 		t.Error("a follower that is above the limit has refused a proposal or still waits for its retries")
 	}
 	p.commits(entryWithID(0, 6))
@@ -216,12 +216,12 @@ func TestLeaderGivesUpOnlyOvertakenAttemptsToMakeRoom(t *testing.T) {
 	}
 	p.Retries.Ready(p.now(), &raft.Ready{Entries: []*raftpb.Entry{entryWithID(3, 5)}})
 	p.idleReadys(1)
-	if p.Retries.makeRoom(0, 2) {
+	if p.Retries.makeRoom(0, 0, 2) {
 		t.Error("a leader has room while its dropped attempts may still be retried")
 	}
 
 	p.commits(entryWithID(3, 5))
-	if !p.Retries.makeRoom(0, 1) {
+	if !p.Retries.makeRoom(0, 0, 1) {
 		t.Error("a leader has no room because of attempts that were overtaken")
 	}
 }

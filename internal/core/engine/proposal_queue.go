@@ -52,8 +52,12 @@ type Call struct {
 // it has accepted, but not yet passed to Add. Only a leader refuses; see Config.MaxRetryBytes.
 func (q *Queue) Admit(now endpoint.Instant, pending uint64) bool {
 	q.begin(now)
-	return q.retries.makeRoom(q.bytes+pending, q.cfg.MaxRetryBytes)
+	return q.retries.makeRoom(q.bytes, pending, q.cfg.MaxRetryBytes)
 }
+
+// Bytes returns the size of the queued calls and the open attempts. While that and the pending bytes together are within
+// Config.MaxRetryBytes, the caller need not ask Admit.
+func (q *Queue) Bytes() uint64 { return q.bytes + q.retries.openBytes }
 
 // Add puts c behind all earlier calls.
 func (q *Queue) Add(now endpoint.Instant, c *Call) {

@@ -249,12 +249,12 @@ func (r *Retries) forgetFunc(f func(attempt) bool) {
 	}
 }
 
-// makeRoom reports whether a proposal may be accepted while the given bytes of others are queued. If
-// those or the open attempts exceed limit, a leader should refuse it. Plain raft might commit a follower's
-// proposal, so a follower gives up its retries instead, and its queue then has nothing to wait for. A limit
+// makeRoom reports whether a proposal may be accepted. The queued bytes and those of the open attempts must each be
+// within limit, even if the pending ones join them. Otherwise a leader should refuse it. Plain raft might commit a
+// follower's proposal, so a follower gives up its retries instead, and its queue then has nothing to wait for. A limit
 // of 0 means no limit.
-func (r *Retries) makeRoom(queued, limit uint64) bool {
-	if limit == 0 || max(queued, r.openBytes) <= limit {
+func (r *Retries) makeRoom(queued, pending, limit uint64) bool {
+	if limit == 0 || max(queued, r.openBytes)+pending <= limit {
 		return true
 	}
 	if r.leader != r.cfg.Self {
@@ -268,7 +268,7 @@ func (r *Retries) makeRoom(queued, limit uint64) bool {
 		r.forgetFunc(func(a attempt) bool { return r.withheld[a.serial] != 0 })
 		clear(r.withheld)
 	}
-	return max(queued, r.openBytes) <= limit
+	return max(queued, r.openBytes)+pending <= limit
 }
 
 // canKeepOrder reports whether a proposal would be sent now, by the same path as the following ones, and
