@@ -47,8 +47,9 @@ type applier[R any] struct {
 
 // A result is that of a command whose batch has not ended.
 type result[R any] struct {
-	request uint64
-	value   R
+	request   uint64
+	value     R
+	completed chan<- outcome[R] // set by requests.completeAll
 }
 
 // These are the values of applier.activity.
@@ -240,9 +241,7 @@ func (a *applier[R]) applyBatch(tasks []task) (n int, err error) {
 	}
 
 	a.backlog.release(size, max(a.at.index, a.loaded))
-	for _, r := range a.results {
-		a.requests.complete(r.request, outcome[R]{result: r.value})
-	}
+	a.requests.completeAll(a.results)
 	clear(a.results)
 	a.results = a.results[:0]
 

@@ -7,7 +7,6 @@ import (
 	"io"
 
 	"github.com/cespare/xxhash/v2"
-	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -150,10 +149,7 @@ func (l *log) bytes() (n int64) {
 func (l *log) writeRecord(entries []*raftpb.Entry) error {
 	s := stamp{Mark: l.label.Mark, Number: l.next}
 	b, _ := binary.Append(l.buf[:0], binary.LittleEndian, &recordHeader{Stamps: [2]stamp{s, s}, State: l.state})
-	b, err := proto.MarshalOptions{}.MarshalAppend(b, &raftpb.Message{Entries: entries})
-	if err != nil {
-		return err
-	}
+	b = appendEntries(b, entries)
 	b = binary.LittleEndian.AppendUint64(b, xxhash.Sum64(b))
 	if cap(b) <= maxKeptBuffer {
 		l.buf = b

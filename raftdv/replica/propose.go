@@ -52,8 +52,12 @@ func (r *Replica[R]) propose(ctx context.Context, term uint64, command []byte) (
 	}
 
 	began := time.Now()
-	ctx, cancel := r.withDeadline(ctx)
-	defer cancel()
+	if _, ok := ctx.Deadline(); !ok {
+		d := &lazyDeadline{Context: ctx, deadline: began.Add(r.cfg.RetryTimeout)}
+		defer d.release()
+		ctx = d
+	}
+
 	r.admission.proposing.Add(1)
 	defer r.admission.proposing.Add(-1)
 	if err := r.admit(ctx); err != nil {
@@ -145,21 +149,21 @@ func (r *Replica[R]) request(ctx context.Context, term uint64, submit func(ctx c
 	ctx, cancel := r.withDeadline(ctx)
 	defer cancel()
 
-	id, completed, err := r.requests.add(term)
+	id, w, err := r.requests.add(term)
 	if err != nil {
 		return outcome[R]{err: err}
 	}
+	defer r.requests.waiters.Put(w) // Each path below receives the only outcome.
 
 	if err := submit(ctx, id); err != nil {
 		r.requests.complete(id, outcome[R]{err: r.explainTimeout(err), unknown: r.wasInterrupted(ctx, err)})
 	}
-	select {
-	case o := <-completed:
-		return o
-	case <-ctx.Done():
-		r.requests.complete(id, outcome[R]{err: r.explainTimeout(ctx.Err()), unknown: true})
-		return <-completed
+	o, err := w.await(ctx)
+	if err != nil {
+		r.requests.complete(id, outcome[R]{err: r.explainTimeout(err), unknown: true})
+		return <-w.completed
 	}
+	return o
 }
 
 // explainTimeout adds the likely cause to err if that is a timeout, and this member knows of no leader.

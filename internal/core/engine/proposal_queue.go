@@ -92,21 +92,29 @@ func (q *Queue) insert(c *Call, reason RetryReason) {
 func (q *Queue) Next(now endpoint.Instant) *Call {
 	q.begin(now)
 	for q.dueAt() <= q.now {
-		c := q.waiting[0]
-		q.waiting[0] = nil
-		q.waiting = q.waiting[1:]
-		q.bytes -= c.LimitedBytes
-		if c.Reason == RetryNotSent {
-			q.unsent--
-		}
-
-		if q.now < c.Deadline {
+		if c := q.removeFirst(); q.now < c.Deadline {
 			return c
 		}
 	}
 
 	q.reported = false
 	return nil
+}
+
+func (q *Queue) removeFirst() *Call {
+	c := q.waiting[0]
+	q.waiting[0] = nil
+	if len(q.waiting) == 1 {
+		q.waiting = q.waiting[:0] // Most calls are alone in the queue, and can reuse its array.
+	} else {
+		q.waiting = q.waiting[1:]
+	}
+
+	q.bytes -= c.LimitedBytes
+	if c.Reason == RetryNotSent {
+		q.unsent--
+	}
+	return c
 }
 
 // Unsent returns the number of calls that wait for their first attempt.
