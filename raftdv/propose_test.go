@@ -213,3 +213,35 @@ func TestProposalIDIsTheSameInEveryProcess(t *testing.T) {
 		t.Errorf("proposalID = %#x, want %#x", got, want)
 	}
 }
+
+// The calls that wait in a leader's inbox, and its held attempts, are still ahead of those that it makes as a follower.
+func TestLeadersProposalsKeepTheirOrderWhenItHandsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSlowCluster(t, Config{})
+		c.start(3)
+		m := c.members[1]
+		values := numbers(200)
+
+		m.proposeEach(t, values[:20], c.syncTime/10)
+		m.TransferLeadership(t.Context(), 1, 3)
+		m.proposeEach(t, values[20:], c.syncTime/10)
+		wantValues(t, c.finish(m), values)
+		if m.Status().Lead == 1 {
+			t.Error("the leader has not changed")
+		}
+	})
+}
+
+func TestFollowerSendsAProposalWhileItsProgramWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, Config{})
+		leader, follower := c.members[1], c.members[2]
+		s := stallDisks(func(rd raft.Ready) bool { return len(rd.Entries) > 0 }, follower)
+		defer s.end()
+		must(t, leader.Propose(t.Context(), []byte("stalls")))
+		<-s.reached
+
+		must(t, follower.Propose(t.Context(), []byte("forwarded")))
+		poll.Until(t, "the leader has applied the proposal", func() bool { return leader.count("forwarded") == 1 })
+	})
+}

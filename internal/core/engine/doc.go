@@ -46,7 +46,7 @@
 //     written or sent.
 //  10. With Config.ProposalID, call Retries.Ready for every Ready, and call Retries.Stepped after
 //     passing raft a message for which IsAttempt is true. If Proposals.Batched returns 1 after Propose,
-//     call Proposals.TakeBatch soon.
+//     call Proposals.TakeBatch soon. With Config.OrderProposals too, make all attempts through the [Queue].
 //  11. With Config.Ordered, call BeginViews and SetVoters, and pass ordered frames to AgreedFrame.
 //     Pass the messages in Output.Ordered to Receive and to raft, one at a time and in order.
 //  12. With Config.DataCheck, also call Configured. Call DataCheck.Update at the start, and before Advance
