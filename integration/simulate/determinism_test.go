@@ -23,7 +23,7 @@ func TestSameSeedProducesSameRunHash(t *testing.T) {
 				MinFaults: -1,
 				Options:   Options{EarlyCommit: seed%2 == 0, QuorumReads: seed%2 == 0},
 			}
-			if seed == 1 {
+			if seed == 1 || seed == librarySeed(0) {
 				cfg.Options = engine.Defaults()
 			}
 

@@ -19,9 +19,9 @@ import (
 // One in libraryShare of the seeds runs Nodes.
 const libraryShare = 5
 
-// isLibrarySeed reports whether the members of a run are Nodes.
+// isLibrarySeed reports whether the members of a run are Nodes. Attacks and scripted runs keep etcd-dv.
 func (c *Config) isLibrarySeed() bool {
-	return c.Seed%libraryShare == libraryShare-1 && c.Retries && c.attack == nil
+	return c.Seed%libraryShare == libraryShare-1 && c.Retries && c.attack == nil && c.hooks.schedule == nil
 }
 
 // maxRetryBytes returns the Nodes' limit on bytes. Half of the seeds have one, which only large puts reach.
