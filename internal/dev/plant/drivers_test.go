@@ -136,6 +136,20 @@ var driverBugs = []driverBug{
 		test: "TestHeldProposalsKeepTheirPlace",
 	},
 	{
+		name: "a transfer overtakes the calls in a Node's inbox",
+		file: "raftdv/rawnode.go",
+		old:  "(in.f != nil || endsHolding(in.m))",
+		new:  "in.f != nil",
+		test: "TestHeldProposalsKeepTheirPlace",
+	},
+	{
+		name: "a follower's proposal waits for its program's write",
+		file: "raftdv/propose.go",
+		old:  "u := atOnce",
+		new:  "u := forAppend",
+		test: "TestFollowerSendsAProposalWhileItsProgramWrites",
+	},
+	{
 		name: "a Node does not announce its last commit",
 		file: "raftdv/ready.go",
 		old:  "\t\t\tn.send(nil)\n",
