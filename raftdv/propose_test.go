@@ -241,7 +241,13 @@ func TestFollowerSendsAProposalWhileItsProgramWrites(t *testing.T) {
 		must(t, leader.Propose(t.Context(), []byte("stalls")))
 		<-s.reached
 
-		must(t, follower.Propose(t.Context(), []byte("forwarded")))
-		poll.Until(t, "the leader has applied the proposal", func() bool { return leader.count("forwarded") == 1 })
+		// Any tick would wake the follower's raft too, but it cannot follow each of several proposals.
+		for _, value := range numbers(3) {
+			must(t, follower.Propose(t.Context(), []byte(value)))
+			time.Sleep(5 * time.Millisecond)
+			if leader.count(value) != 1 {
+				t.Fatalf("the leader has not applied the proposal %s", value)
+			}
+		}
 	})
 }
