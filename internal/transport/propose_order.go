@@ -154,7 +154,7 @@ func (s *submission) turn(e *engine.Engine, now endpoint.Instant, dst []engine.F
 
 		if c != nil {
 			attempted += uint64(len(c.Entry.GetData()))
-			dst = s.attempt(e, now, c, dst)
+			dst = s.attempt(now, c, dst)
 		}
 		s.done = c == nil && len(s.calls) == 0
 	}
@@ -168,10 +168,10 @@ func (s *submission) turn(e *engine.Engine, now endpoint.Instant, dst []engine.F
 }
 
 // attempt makes an attempt for c, and appends its frame, if any, to dst.
-func (s *submission) attempt(e *engine.Engine, now endpoint.Instant, c *engine.Call, dst []engine.Frame) []engine.Frame {
+func (s *submission) attempt(now endpoint.Instant, c *engine.Call, dst []engine.Frame) []engine.Frame {
 	s.count(c.Reason)
 
-	m, dst, bound := e.Propose(now, c.Entry, c.Deadline, c, dst)
+	m, dst, bound := s.driver.engine.Propose(now, c.Entry, c.Deadline, c, dst)
 	if !bound {
 		m = &raftpb.Message{Type: raftpb.MsgProp.Enum(), Entries: []*raftpb.Entry{c.Entry}}
 	}

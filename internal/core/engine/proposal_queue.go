@@ -55,8 +55,8 @@ func (q *Queue) Admit(now endpoint.Instant, pending uint64) bool {
 	return q.retries.makeRoom(q.bytes, pending, q.cfg.MaxRetryBytes)
 }
 
-// Bytes returns the size of the queued calls and the open attempts. While that and the pending bytes together are within
-// Config.MaxRetryBytes, the caller need not ask Admit.
+// Bytes returns the size of the queued calls and the open attempts. While that and the pending bytes together are
+// within Config.MaxRetryBytes, the caller need not ask Admit.
 func (q *Queue) Bytes() uint64 { return q.bytes + q.retries.openBytes }
 
 // Add puts c behind all earlier calls.
