@@ -1,55 +1,72 @@
 package transport
 
 import (
-	"cmp"
 	"context"
-	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// maxWaitingCalls limits the proposals that wait in a proposalQueue for their first attempt. Further calls of
-// Propose block. The engine limits those that wait for a retry.
-const maxWaitingCalls = 1 << 16
+// With Config.OrderProposals, Propose only decides whether a proposal is accepted, and normally needs no lock for that.
+// One goroutine of the program, the Submitter's, then takes the accepted calls through the engine's queue, many at a
+// time. First attempts and retries all leave by that goroutine, so none can overtake another on its way to raft.
 
-// A proposalQueue holds the proposals that wait for an attempt, with Config.OrderProposals. It is empty while
-// there is a leader that loses nothing. driver.mu guards it.
-type proposalQueue struct {
-	// waiting is sorted by proposeCall.place. A proposal without an attempt has the reason RetryNotSent.
-	waiting    []engine.LostAttempt
-	bytes      uint64    // the sum of LimitedBytes over waiting
-	places     uint64    // the last place that was assigned
-	submitting bool      // a proposal has left waiting, but may not have reached raft
-	resumeAt   time.Time // the end of the pause after a drop
+// A Submitter is the part of the program that calls Transport.Submit.
+type Submitter interface {
+	// Queue must pass c to Submit, after the calls that it has queued earlier, unless it returns an error or the
+	// program stops. It may block until ctx is done.
+	Queue(ctx context.Context, c *Call) error
+	// Wake asks for a call of Submit, which is needed even without calls. It is called with a lock held, at most
+	// once between two of those, and must not block.
+	Wake()
+}
 
+// A Call is a proposal that Propose has accepted.
+type Call struct {
+	engine.Call
+	until time.Time // from which Submit computes the deadline
+}
+
+const (
+	// maxWaitingCalls limits the accepted proposals that wait for their first attempt. Further calls of Propose block.
+	// The engine limits those that wait for a retry.
+	maxWaitingCalls = 1 << 16
+
+	// Submit releases driver.mu after maxTurnCalls calls, or maxTurnBytes of their data, so that a long queue does not
+	// delay heartbeats.
+	maxTurnCalls = 256
+	maxTurnBytes = 1 << 20
+)
+
+// A callIntake holds what the callers of Propose need to know of the engine's queue.
+type callIntake struct {
 	slots chan struct{} // holds a value for each proposal that waits for its first attempt
-	wake  chan struct{} // signaled when the first proposal may be due
+
+	// pending is the sum of LimitedBytes over the calls on their way to the engine. inEngine is at least Queue.Bytes,
+	// which only Submit raises. A call counts in inEngine before it leaves pending.
+	pending  atomic.Uint64
+	inEngine atomic.Uint64
 }
 
-// add puts a proposal in its place.
-func (q *proposalQueue) add(l engine.LostAttempt) {
-	i, _ := slices.BinarySearchFunc(q.waiting, l, func(a, b engine.LostAttempt) int {
-		return cmp.Compare(a.Tag.(*proposeCall).place, b.Tag.(*proposeCall).place)
-	})
-	q.waiting = slices.Insert(q.waiting, i, l)
-	q.bytes += l.Tag.(*proposeCall).LimitedBytes
+// keepsOrder reports whether proposals pass through the engine's queue.
+func (pr *proposer) keepsOrder() bool { return pr.cfg.OrderProposals && pr.cfg.ProposalID != nil }
 
-	if l.Reason == engine.RetryDropped {
-		q.resumeAt = time.Now().Add(engine.RetryPause)
+// accept passes p to the Submitter, unless it returns an error.
+func (pr *proposer) accept(ctx context.Context, p Proposal) error {
+	if err := ctx.Err(); err != nil {
+		return err
 	}
-	chans.Signal(q.wake)
-}
 
-// attemptInOrder submits p at once if it cannot overtake another proposal, and queues it otherwise.
-func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
-	q := &pr.queue
-	if !chans.Offer(q.slots, struct{}{}) {
+	a := &pr.intake
+	if !chans.Offer(a.slots, struct{}{}) {
 		select {
-		case q.slots <- struct{}{}:
+		case a.slots <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-pr.ctx.Done():
@@ -57,91 +74,109 @@ func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
 		}
 	}
 
-	window := p.window(ctx)
+	c := &Call{Call: engine.Call{Entry: p.Entry, LimitedBytes: p.LimitedBytes}, until: p.Until}
+	if p.Lost != nil || p.MayRetry != nil {
+		c.Tag = &proposeCall{Proposal: p}
+	}
+
+	err := raft.ErrProposalDropped
+	if pr.reserve(p.LimitedBytes) {
+		err = pr.cfg.Submitter.Queue(ctx, c)
+	}
+	if err != nil {
+		a.pending.Add(-p.LimitedBytes)
+		<-a.slots
+	}
+	return err
+}
+
+// reserve counts size as pending, and reports whether the engine admits a proposal of that size.
+func (pr *proposer) reserve(size uint64) bool {
+	a, limit := &pr.intake, pr.cfg.MaxRetryBytes
+	others := a.pending.Add(size) - size
+	if size == 0 || limit == 0 || others+a.inEngine.Load() <= limit {
+		return true
+	}
+
+	var admitted bool
 	pr.driver.lockForWrite()
-	if p.LimitedBytes != 0 && !pr.driver.engine.Retries.MakeRoom(q.bytes, pr.cfg.MaxRetryBytes) {
-		pr.driver.mu.Unlock()
-		<-q.slots
-		return raft.ErrProposalDropped
-	}
-
-	q.places++
-	p.place = q.places
-
-	isNext := len(q.waiting) == 0 && !q.submitting
-	if isNext && pr.backoff() == 0 && pr.driver.engine.Retries.CanKeepOrder() {
-		<-q.slots
-		return pr.submitAndUnlock(ctx, p, window)
-	}
-
-	q.add(engine.LostAttempt{Tag: p, Reason: engine.RetryNotSent})
-	pr.driver.mu.Unlock()
-	return nil
+	defer pr.driver.mu.Unlock()
+	pr.driver.inputLocked(func(e *engine.Engine, now endpoint.Instant) {
+		admitted = e.Queue.Admit(now, a.pending.Load()-size)
+		a.inEngine.Store(e.Queue.Bytes())
+	})
+	return admitted
 }
 
-// backoff returns how long first attempts must wait. The caller must hold driver.mu.
-func (pr *proposer) backoff() time.Duration {
-	return pr.driver.engine.Retries.Backoff(time.Since(pr.started))
+// Submit passes calls to the engine's queue, and makes the attempts that are due. It sends those for another member.
+// It appends the messages for this member's raft to dst, which the caller must pass on in that order: a leader's
+// attempts, which go to StepAttempts, and ordinary proposals for a leader that takes no attempts.
+//
+// Only one goroutine may call Submit. It never waits for raft.
+func (t *Transport) Submit(calls []*Call, dst []*raftpb.Message) []*raftpb.Message {
+	s := submission{proposer: &t.proposer, calls: calls, forRaft: dst}
+	for !s.done {
+		frames := scratches.Get().(*scratch)
+		t.driver.input(func(e *engine.Engine, now endpoint.Instant) { frames.frames = s.turn(e, now, frames.frames) })
+		t.sender.transmit(frames)
+	}
+	return s.forRaft
 }
 
-// runQueue submits the queued proposals, one at a time.
-func (pr *proposer) runQueue() {
-	var resume <-chan time.Time
-	for {
-		select {
-		case <-pr.queue.wake:
-		case <-resume:
-		case <-pr.ctx.Done():
-			return
-		}
-
-		if pause := pr.drainQueue(); pause > 0 {
-			resume = time.After(pause)
-		}
-	}
+// A submission is the state of one call of Submit.
+type submission struct {
+	*proposer
+	calls   []*Call // those that the engine does not have yet
+	forRaft []*raftpb.Message
+	done    bool
 }
 
-// drainQueue submits proposals until none is due, and returns what remains of the pause after a drop.
-func (pr *proposer) drainQueue() (pause time.Duration) {
-	q := &pr.queue
-	for pr.ctx.Err() == nil {
-		pr.driver.lockForWrite()
-		pause = time.Until(q.resumeAt)
-		if len(q.waiting) > 0 && q.waiting[0].Reason == engine.RetryNotSent {
-			pause = max(pause, pr.backoff())
+// turn does as much as one turn at driver.mu allows, and appends the frames to send to dst.
+func (s *submission) turn(e *engine.Engine, now endpoint.Instant, dst []engine.Frame) []engine.Frame {
+	s.driver.checkStall(now) // Otherwise new writes would need the lock just to ask.
+	wall := time.Now()
+	unsent := e.Queue.Unsent()
+
+	var added, attempted uint64 // bytes
+	for i := 0; i < maxTurnCalls && attempted < maxTurnBytes && !s.done; i++ {
+		// A call is added only when no other is due, so that it does not expire behind those that came with it.
+		c := e.Queue.Next(now)
+		if c == nil && len(s.calls) > 0 {
+			next := s.calls[0]
+			s.calls = s.calls[1:]
+			next.Deadline = now.Mono + next.until.Sub(wall)
+			added += next.LimitedBytes
+			unsent++
+
+			e.Queue.Add(now, &next.Call)
+			c = e.Queue.Next(now)
 		}
-		q.submitting = len(q.waiting) > 0 && pause <= 0 && pr.driver.engine.Retries.CanKeepOrder()
-		if !q.submitting {
-			pr.driver.mu.Unlock()
-			break
+
+		if c != nil {
+			attempted += uint64(len(c.Entry.GetData()))
+			dst = s.attempt(now, c, dst)
 		}
-		pr.submitFirstAndUnlock()
+		s.done = c == nil && len(s.calls) == 0
 	}
-	return pause
+
+	s.intake.inEngine.Store(e.Queue.Bytes())
+	s.intake.pending.Add(-added)
+	for range unsent - e.Queue.Unsent() {
+		<-s.intake.slots
+	}
+	return dst
 }
 
-// submitFirstAndUnlock removes the first proposal from the queue, and submits it unless it has expired. The
-// caller must hold driver.mu.
-func (pr *proposer) submitFirstAndUnlock() {
-	q := &pr.queue
-	first := q.waiting[0]
-	q.waiting[0] = engine.LostAttempt{}
-	q.waiting = q.waiting[1:]
-	q.bytes -= first.Tag.(*proposeCall).LimitedBytes
-	if first.Reason == engine.RetryNotSent {
-		<-q.slots
-	}
+// attempt makes an attempt for c, and appends its frame, if any, to dst.
+func (s *submission) attempt(now endpoint.Instant, c *engine.Call, dst []engine.Frame) []engine.Frame {
+	s.count(c.Reason)
 
-	// Stop waits for this goroutine, so it must not stay blocked in raft.
-	p := first.Tag.(*proposeCall)
-	ctx, cancel := p.retryContext()
-	defer cancel()
-	defer context.AfterFunc(pr.ctx, cancel)()
-	if ctx.Err() != nil {
-		pr.driver.mu.Unlock()
-		return
+	m, dst, bound := s.driver.engine.Propose(now, c.Entry, c.Deadline, c, dst)
+	if !bound {
+		m = &raftpb.Message{Type: raftpb.MsgProp.Enum(), Entries: []*raftpb.Entry{c.Entry}}
 	}
-
-	pr.count(first.Reason)
-	_ = pr.submitAndUnlock(ctx, p, p.window(ctx)) // Propose has already returned.
+	if m != nil {
+		s.forRaft = append(s.forRaft, m)
+	}
+	return dst
 }
