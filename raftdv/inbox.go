@@ -2,6 +2,7 @@ package raftdv
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"go.etcd.io/raft/v3"
@@ -39,6 +40,8 @@ type input struct {
 	m    *raftpb.Message
 	call *transport.Call
 	f    func()
+
+	urgency urgency // set by the inbox
 }
 
 // size returns the bytes of data in the entries of in.
@@ -106,7 +109,23 @@ func (q *inbox) post(f func()) {
 }
 
 func (q *inbox) addAndUnlock(in input, u urgency) {
+	in.urgency = u
 	q.inputs = append(q.inputs, in)
+
+	wakes := q.count(in) >= q.wakeFor && q.wakeFor != none
+	if wakes {
+		q.wakeFor = none
+	}
+	q.mu.Unlock()
+
+	if wakes {
+		chans.Signal(q.wake)
+	}
+}
+
+// count adds in to used and highest, and returns the urgency that it has in a queue this long. The caller must hold mu.
+func (q *inbox) count(in input) urgency {
+	u := in.urgency
 	used := &q.used[u]
 	used.inputs++
 	used.bytes += in.size()
@@ -121,16 +140,7 @@ func (q *inbox) addAndUnlock(in input, u urgency) {
 		u = atOnce
 	}
 	q.highest = max(q.highest, u)
-
-	wakes := q.wakeFor != none && u >= q.wakeFor
-	if wakes {
-		q.wakeFor = none
-	}
-	q.mu.Unlock()
-
-	if wakes {
-		chans.Signal(q.wake)
-	}
+	return u
 }
 
 // listen returns a channel that is signaled once there is an input of at least the given urgency.
@@ -157,4 +167,28 @@ func (q *inbox) take(spare []input) []input {
 	q.wakeFor = none
 	q.room.Wake()
 	return inputs
+}
+
+// takeCalls moves the proposals of this member to dst, and leaves the peers' messages. It takes nothing if any other
+// input is waiting, because that may depend on the order.
+func (q *inbox) takeCalls(dst []*transport.Call) []*transport.Call {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if slices.ContainsFunc(q.inputs, func(in input) bool { return in.f != nil || endsHolding(in.m) }) {
+		return dst
+	}
+
+	clear(q.used[:])
+	q.highest = none
+	q.inputs = slices.DeleteFunc(q.inputs, func(in input) bool {
+		if in.call != nil {
+			dst = append(dst, in.call)
+		} else {
+			q.count(in)
+		}
+		return in.call != nil
+	})
+	q.room.Wake()
+	return dst
 }

@@ -189,6 +189,78 @@ func (s stuckStorage) LastIndex() (uint64, error) {
 	return s.MemoryStorage.LastIndex()
 }
 
+func TestFollowerSendsProposalsWhileItsWriteLocksTheStorage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		armed, released := make(chan struct{}), make(chan struct{})
+		defer close(released)
+
+		c := newCluster(t, Config{})
+		c.wrapStorage = func(m *testMember) raft.Storage {
+			if m.id != 2 {
+				return m.storage
+			}
+			return stuckStorage{MemoryStorage: m.storage, armed: armed, released: released}
+		}
+		c.start(3)
+		leader, follower := c.members[1], c.members[2]
+
+		s := stallDisks(func(rd raft.Ready) bool { return len(rd.Entries) > 0 }, follower)
+		defer s.end()
+		must(t, leader.Propose(t.Context(), []byte("stalls")))
+		<-s.reached
+		synctest.Wait()
+		close(armed)
+
+		// Each proposal brings an append, which raft could not handle now.
+		for _, value := range numbers(3) {
+			must(t, follower.Propose(t.Context(), []byte(value)))
+			time.Sleep(3 * time.Millisecond)
+			if leader.count(value) != 1 {
+				t.Fatalf("the leader has not applied the proposal %s", value)
+			}
+		}
+	})
+}
+
+func TestFollowerThatStopsSendsTheProposalsThatItHasAccepted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, Config{})
+		follower := c.members[2]
+
+		// The proposal is still in the inbox when raft's goroutine sees the stop.
+		busy := make(chan struct{})
+		follower.raft.inbox.post(func() { <-busy })
+		synctest.Wait()
+		must(t, follower.Propose(t.Context(), []byte("last")))
+		time.AfterFunc(time.Millisecond, func() { close(busy) })
+		follower.Stop()
+
+		time.Sleep(time.Second)
+		if got := c.members[1].count("last"); got != 1 {
+			t.Errorf("the leader has applied the proposal %d times, want 1", got)
+		}
+	})
+}
+
+func TestOrdinaryProposalWaitsForALeaderOnlyUntilItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, Config{})
+		r := c.members[2].raft
+		_, err := call(t.Context(), r, func() error {
+			_ = r.rn.Campaign() // Raft now has no leader.
+			r.receive(proposalOf(&raftpb.Entry{Data: []byte("expired")}), time.Now().Add(-1))
+			r.receive(proposalOf(&raftpb.Entry{Data: []byte("valid")}), time.Now().Add(time.Minute))
+			return nil
+		})
+		must(t, err)
+
+		time.Sleep(10 * time.Second)
+		if expired, valid := c.members[1].count("expired"), c.members[1].count("valid"); expired != 0 || valid != 1 {
+			t.Errorf("the expired proposal is committed %d times and the valid one %d, want 0 and 1", expired, valid)
+		}
+	})
+}
+
 // If raft ran on a caller's goroutine, that caller would wait for the storage, and would get raft's panics.
 func TestStuckStorageBlocksNeitherReadersNorProposers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -27,18 +28,18 @@ type rawNode struct {
 	stalled atomic.Bool  // unled is not empty
 
 	// submit is Transport.Submit, and stepAttempts passes attempts to rn. They are set before Node.run starts.
-	submit       func([]*transport.Call, []*raftpb.Message) []*raftpb.Message
+	submit       func([]*transport.Call, []transport.Submitted) []transport.Submitted
 	stepAttempts func([]*raftpb.Message)
 
 	// Node.run owns the fields below.
 	rn        *raft.RawNode
 	spare     []input
-	calls     []*transport.Call // proposals that have left the inbox, but not reached the transport
-	submitted []*raftpb.Message // a buffer for the results of submit
-	held      []*raftpb.Message // attempts that have left the inbox
+	calls     []*transport.Call     // proposals that have left the inbox, but not reached the transport
+	submitted []transport.Submitted // a buffer for the results of submit
+	held      []*raftpb.Message     // attempts that have left the inbox
 	heldBytes uint64
-	unled     []*raftpb.Message // other proposals, which wait for a leader
-	led       chan struct{}     // if not nil, closed once raft has a leader
+	unled     []transport.Submitted // other proposals, which wait for a leader
+	led       chan struct{}         // if not nil, closed once raft has a leader
 }
 
 // newRawNode returns a rawNode that stops when stopped is closed. If bootstrap is set, it founds a cluster of peers.
@@ -87,7 +88,7 @@ func (r *rawNode) drain() {
 		if in.f != nil {
 			in.f()
 		} else {
-			r.receive(in.m)
+			r.receive(in.m, time.Time{})
 		}
 	}
 	if len(r.calls) > 0 {
@@ -106,14 +107,14 @@ func endsHolding(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgTransferLeader || (m.GetType() == raftpb.MsgProp && !engine.IsAttempt(m))
 }
 
-// receive passes m to raft, unless it is a proposal that must wait.
-func (r *rawNode) receive(m *raftpb.Message) {
+// receive passes m to raft, unless it is a proposal that must wait. until is as in transport.Submitted.
+func (r *rawNode) receive(m *raftpb.Message, until time.Time) {
 	switch {
 	case engine.IsAttempt(m):
 		r.held = append(r.held, m)
 		r.heldBytes += dataSize(m.Entries)
 	case m.GetType() == raftpb.MsgProp:
-		r.unled = append(r.unled, m)
+		r.unled = append(r.unled, transport.Submitted{Message: m, Until: until})
 		r.resume()
 	case m.GetType() == raftpb.MsgTransferLeader:
 		r.release() // Raft would drop the earlier attempts during the transfer.
@@ -129,8 +130,8 @@ func (r *rawNode) submitCalls() {
 	clear(r.calls)
 	r.calls = r.calls[:0]
 
-	for _, m := range r.submitted {
-		r.receive(m)
+	for _, s := range r.submitted {
+		r.receive(s.Message, s.Until)
 	}
 	clear(r.submitted)
 }
@@ -151,8 +152,11 @@ func (r *rawNode) resume() bool {
 		return false
 	}
 
-	for _, m := range r.unled {
-		_ = r.stepProposal(m)
+	waited := r.stalled.Load()
+	for _, p := range r.unled {
+		if expired := waited && !p.Until.IsZero() && time.Now().After(p.Until); !expired {
+			_ = r.stepProposal(p.Message)
+		}
 	}
 	clear(r.unled)
 	r.unled = r.unled[:0]
@@ -180,7 +184,12 @@ func (r *rawNode) serveUntil(c <-chan struct{}) bool {
 		case <-c:
 			return true
 		case <-r.inbox.listen(atOnce):
-			r.drain()
+			// A peer's message would make raft read the storage, which the program's write may have locked.
+			if r.calls = r.inbox.takeCalls(r.calls); len(r.calls) > 0 {
+				r.submitCalls()
+			} else {
+				r.drain()
+			}
 		case <-r.inbox.stopped:
 			return false
 		}

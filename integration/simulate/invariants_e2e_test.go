@@ -77,7 +77,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 
 	caught := map[string]int{}
 	planted := map[string]int{}
-	allPlants := slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants, libraryPlants,
+	allPlants := slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants, libraryPlants, sharedReadPlants,
 		diskPlants, rollbackVotePlants, auditPlants, healthPlants, placementPlants)
 	for _, p := range allPlants {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {

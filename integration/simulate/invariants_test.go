@@ -33,7 +33,7 @@ var invariants = []string{
 	"F1", "F2", "F3", "R1",
 	"E1", "E2", "E3", "E4", "E6", "E7", "E8",
 	"B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2",
-	"C1", "C2", "C3", "C4", "C7", "Q1", "L1", "X1", "X4",
+	"C1", "C2", "C3", "C4", "C7", "Q1", "Q2", "L1", "X1", "X4",
 	"H1", "H4", "H11", "I1", "A2", "health", "raft", "linearizable",
 }
 
@@ -49,6 +49,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		outside += total(z.Outside)
 		all.EarlyCommits += z.EarlyCommits
 		all.QuorumReads += z.QuorumReads
+		all.GatheredReads += z.GatheredReads
 		all.Confirmations += z.Confirmations
 		all.Retries += z.Retries + z.DropRetries
 		all.OrderedPuts += z.OrderedPuts
@@ -88,6 +89,8 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d retries", all.Retries), true
 	case "X4":
 		return fmt.Sprintf("%d puts of Nodes", all.OrderedPuts), true
+	case "Q2":
+		return fmt.Sprintf("%d reads that shared a request", all.GatheredReads), true
 	case "Q1":
 		return fmt.Sprintf("%d quorum reads", all.QuorumReads), true
 	case "B2", "O1", "O2", "O3", "O6", "O7":

@@ -94,16 +94,6 @@ func (a alteredReads) Add(now time.Duration, r engine.SharedRead) (uint64, bool)
 	return a.readQueue.Add(now, r)
 }
 
-func TestBugsInSharedReadsAreCaught(t *testing.T) {
-	for _, p := range sharedReadPlants {
-		t.Run(p.name, func(t *testing.T) {
-			if p.run(t) == nil {
-				t.Errorf("no seed fails the check %s", p.check)
-			}
-		})
-	}
-}
-
 func TestSharedReadsAreLinearizableAtBusyMembers(t *testing.T) {
 	for seed := range uint64(sweep.Size(4, 40)) {
 		cfg := busyConfig(seed + 1)

@@ -16,8 +16,7 @@ const readWakeTime = 50 * time.Microsecond
 
 // sharesReads reports whether the members serve their gets as a raftdv.Node does.
 func (c *Config) sharesReads() bool {
-	asNodes := c.Seed%5 == 4 && c.Retries && c.attack == nil && c.lab == nil
-	return asNodes || c.hooks.sharedReads != nil
+	return c.library || c.hooks.sharedReads != nil
 }
 
 // readQueue is implemented by engine.SharedReads. Tests wrap it to inject bugs.

@@ -33,13 +33,20 @@ type Call struct {
 	until time.Time // from which Submit computes the deadline
 }
 
+// A Submitted is a proposal for this member's raft.
+type Submitted struct {
+	Message *raftpb.Message
+	// Until, unless it is zero, is when an ordinary proposal must stop waiting for raft to have a leader.
+	Until time.Time
+}
+
 const (
 	// maxWaitingCalls limits the accepted proposals that wait for their first attempt. Further calls of Propose block.
 	// The engine limits those that wait for a retry.
 	maxWaitingCalls = 1 << 16
 
 	// Submit releases driver.mu after maxTurnCalls calls, or maxTurnBytes of their data, so that a long queue does not
-	// delay heartbeats.
+	// delay heartbeats. Calls that have expired do not count, because they cost little.
 	maxTurnCalls = 256
 	maxTurnBytes = 1 << 20
 )
@@ -113,7 +120,7 @@ func (pr *proposer) reserve(size uint64) bool {
 // attempts, which go to StepAttempts, and ordinary proposals for a leader that takes no attempts.
 //
 // Only one goroutine may call Submit. It never waits for raft.
-func (t *Transport) Submit(calls []*Call, dst []*raftpb.Message) []*raftpb.Message {
+func (t *Transport) Submit(calls []*Call, dst []Submitted) []Submitted {
 	s := submission{proposer: &t.proposer, calls: calls, forRaft: dst}
 	for !s.done {
 		frames := scratches.Get().(*scratch)
@@ -127,7 +134,7 @@ func (t *Transport) Submit(calls []*Call, dst []*raftpb.Message) []*raftpb.Messa
 type submission struct {
 	*proposer
 	calls   []*Call // those that the engine does not have yet
-	forRaft []*raftpb.Message
+	forRaft []Submitted
 	done    bool
 }
 
@@ -172,11 +179,12 @@ func (s *submission) attempt(now endpoint.Instant, c *engine.Call, dst []engine.
 	s.count(c.Reason)
 
 	m, dst, bound := s.driver.engine.Propose(now, c.Entry, c.Deadline, c, dst)
-	if !bound {
+	switch {
+	case !bound:
 		m = &raftpb.Message{Type: raftpb.MsgProp.Enum(), Entries: []*raftpb.Entry{c.Entry}}
-	}
-	if m != nil {
-		s.forRaft = append(s.forRaft, m)
+		s.forRaft = append(s.forRaft, Submitted{Message: m, Until: time.Now().Add(c.Deadline - now.Mono)})
+	case m != nil:
+		s.forRaft = append(s.forRaft, Submitted{Message: m})
 	}
 	return dst
 }

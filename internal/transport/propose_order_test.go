@@ -79,7 +79,7 @@ func TestProposeBlocksWhileTooManyCallsWait(t *testing.T) {
 			t.Fatalf("Submit has returned %d attempts, want %d", len(attempts), maxWaitingCalls+1)
 		}
 		for i, m := range attempts {
-			if got := string(m.Entries[0].Data); got != strconv.Itoa(i) {
+			if got := string(m.Message.Entries[0].Data); got != strconv.Itoa(i) {
 				t.Fatalf("attempt %d is for call %s", i, got)
 			}
 		}

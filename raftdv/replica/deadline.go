@@ -30,6 +30,9 @@ func (d *lazyDeadline) Done() <-chan struct{} {
 }
 
 func (d *lazyDeadline) Err() error {
+	if time.Until(d.deadline) <= 0 {
+		d.Done()
+	}
 	if d.created.Load() {
 		return d.timed.Err()
 	}

@@ -105,7 +105,6 @@ func (r *Replica[R]) request(ctx context.Context, term uint64, submit func(ctx c
 	if err != nil {
 		return outcome[R]{err: err}
 	}
-	defer r.requests.waiters.Put(w) // Each path below receives the only outcome.
 
 	if err := submit(ctx, id); err != nil {
 		r.requests.complete(id, outcome[R]{err: r.explainTimeout(err), unknown: r.wasInterrupted(ctx, err)})
@@ -113,8 +112,9 @@ func (r *Replica[R]) request(ctx context.Context, term uint64, submit func(ctx c
 	o, err := w.await(ctx)
 	if err != nil {
 		r.requests.complete(id, outcome[R]{err: r.explainTimeout(err), unknown: true})
-		return <-w.completed
+		o = <-w.completed
 	}
+	r.requests.waiters.Put(w) // Only now can no outcome reach it any more.
 	return o
 }
 
