@@ -33,10 +33,6 @@ type receivedPackets struct {
 	pending int   // ack-eliciting packets not yet acknowledged
 	ackNow  bool  // acknowledge without waiting for ackAt
 	ackAt   int64 // acknowledgement deadline, if pending > 0
-
-	// hasNewRow is set if a row has arrived since the last ack. That causes no packet, but the next one
-	// acknowledges it.
-	hasNewRow bool
 }
 
 func (r *receivedPackets) has(n uint64) bool {
@@ -229,6 +225,5 @@ func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
 
 	r.pending = 0
 	r.ackNow = false
-	r.hasNewRow = false
 	return dst
 }

@@ -49,10 +49,6 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 		return accepted
 	}
 
-	if elicits {
-		l.rowAcks.uncover()
-	}
-
 	// Without the peer's flow control limits, Send would have to refuse every frame.
 	if l.phase == phaseProbing && l.probe.acked && l.peerWindowKnown {
 		l.markUp(now)
@@ -153,7 +149,6 @@ func (l *link) apply(now int64, b []byte, packet uint64, direct bool, ev *events
 				}
 			}
 		case chunkRow:
-			l.rcvd.hasNewRow = true
 			if len(l.unpacked) > 0 {
 				// Keep even a row that onRow will ignore, because the peer may use it as a delta
 				// base.

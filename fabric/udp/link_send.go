@@ -48,7 +48,6 @@ func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 	}
 
 	rec := sentPacket{at: now}
-	answers := l.rcvd.pending > 0
 	w := l.appendControl(now, b[:headerLen], &rec)
 	if end := minDatagram - tagLen; l.phase == phaseProbing && rec.inFlight && len(w) < end {
 		// Pad the probe so that the link comes up only if the path carries minDatagram bytes.
@@ -59,7 +58,7 @@ func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 	if budget > 0 {
 		w = l.appendContent(now, w, size-tagLen, min(size, budget)-tagLen, &rec)
 		if rec.hasRow {
-			w = l.onRowSent(now, w, &rec, answers)
+			w = l.onRowSent(now, w, &rec)
 		}
 	}
 
@@ -114,9 +113,8 @@ func (l *link) queuedBytes() uint64 {
 // appendControl appends the chunks that are exempt from congestion control.
 func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 	acks := l.rcvd.pending > 0
-	if acks || l.rcvd.hasNewRow {
+	if acks {
 		w = l.rcvd.appendAck(w, now)
-		l.rowAcks.uncover()
 	}
 
 	if l.sendClose {
@@ -250,9 +248,9 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 
 // shouldRequestAck reports whether a packet of the given size should request an immediate
 // acknowledgement. Probes always do. So do keep-alives and overdue rows, because a delay would wake
-// two idle members again. Other packets do so only while at least half of the congestion window is in flight, and then
-// once for each third of a window sent. Without a request, the peer sends the acknowledgement with its
-// next packet or after ackDelay.
+// two idle members again. Other packets do so only while at least half of the congestion window is in
+// flight, and then once for each third of a window sent. Without a request, the peer sends the
+// acknowledgement with its next packet or after ackDelay.
 //
 // A sender that has filled its window stops until an ack arrives. The initial window holds fewer than
 // ackEvery full packets, so a peer with nothing to send would let it wait for the whole ackDelay.

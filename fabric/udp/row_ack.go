@@ -17,9 +17,6 @@ const (
 	// At least one in every rowAckEvery rows requests an acknowledgement, so that a link that sends
 	// nothing else still measures the RTT and detects losses (RFC 9000 §13.2.4).
 	rowAckEvery = 16
-	// maxCoveringPTO is the longest probe timeout that can take the place of rowAckTimeout. It is a
-	// little longer, because the peer's timeout has begun before the row was sent.
-	maxCoveringPTO = rowAckTimeout + 4*timerGranularity
 )
 
 // rowAckPolicy decides which rows request an acknowledgement. When rows are sent steadily, each row
@@ -27,11 +24,6 @@ const (
 // cost a datagram and several context switches. A row therefore requests an acknowledgement only if
 // it follows a pause or if no newer row follows it in time. The threshold for both is
 // rowAckTimeout, or slowRowAckTimeout if rows are sent at a low rate.
-//
-// A row that shares its packet with a due acknowledgement is covered by the peer's probe timeout: if
-// the packet is lost, the peer sends a probe. On a short path, such a row therefore waits for
-// slowRowAckTimeout, unless the exchange goes on without acknowledging it. This spares both members
-// a wake-up after the last response of an exchange.
 type rowAckPolicy struct {
 	sentAt       int64  // when the last row was sent
 	deadline     int64  // when to retransmit a row that requested no ack, or farFuture
@@ -40,7 +32,6 @@ type rowAckPolicy struct {
 	sinceRequest int    // rows sent since one last requested an acknowledgement
 	regular      int    // rows sent since the last pause longer than slowRowAckTimeout
 	avgInterval  int64  // moving average of the time between rows, capped at slowRowAckTimeout
-	covered      bool   // the row that waits for deadline relies on the peer's probe timeout
 	overdue      bool   // the next ack-eliciting packet follows an expired deadline
 }
 
@@ -51,26 +42,22 @@ func (r *rowAckPolicy) slow() bool {
 
 // shouldRequest reports whether a row should request an acknowledgement. It applies only if nothing
 // else in the same packet requires one.
-func (r *rowAckPolicy) shouldRequest(now int64, covered bool) bool {
+func (r *rowAckPolicy) shouldRequest(now int64) bool {
 	pause := now - r.sentAt
 	if r.sinceRequest >= rowAckEvery-1 || pause > int64(slowRowAckTimeout) {
 		return true
 	}
-	return pause > int64(rowAckTimeout) && !r.slow() && !covered
+	return pause > int64(rowAckTimeout) && !r.slow()
 }
 
 // onRowSent records that the packet being built in w carries a row, and appends a ping chunk if the
-// row should request an acknowledgement. w must have space for the ping. answers is set if the packet
-// is the first to acknowledge one that the peer has in flight.
-func (l *link) onRowSent(now int64, w []byte, rec *sentPacket, answers bool) []byte {
-	covered := answers && l.rtt.pto() <= int64(maxCoveringPTO)
-	if !rec.inFlight && (l.keepAliveDueSoon(now) || l.rowAcks.shouldRequest(now, covered)) {
+// row should request an acknowledgement. w must have space for the ping.
+func (l *link) onRowSent(now int64, w []byte, rec *sentPacket) []byte {
+	if !rec.inFlight && (l.keepAliveDueSoon(now) || l.rowAcks.shouldRequest(now)) {
 		w = append(w, chunkPing)
 		rec.inFlight = true
 	}
-
 	l.rowAcks.measureRate(now)
-	l.rowAcks.covered = covered
 	l.rowAcks.sent(now, rec.row, l.sent.next(), rec.inFlight)
 	return w
 }
@@ -99,18 +86,10 @@ func (r *rowAckPolicy) sent(now int64, row, packet uint64, asked bool) {
 	r.deadline = now + int64(rowAckTimeout)
 	r.row = row
 	r.packet = packet
-	if r.slow() || r.covered {
+	if r.slow() {
 		r.deadline = now + int64(slowRowAckTimeout)
 	}
 	r.sinceRequest++
-}
-
-// uncover applies rowAckTimeout to a covered row that is still unacknowledged. It is called when the
-// peer may no longer probe in time: a packet has restarted its timeout, or a later ack is sent to it.
-func (r *rowAckPolicy) uncover() {
-	if r.covered && r.deadline != farFuture {
-		r.deadline = r.sentAt + int64(rowAckTimeout)
-	}
 }
 
 // requestNext makes the next row request an acknowledgement.
@@ -123,14 +102,14 @@ func (r *rowAckPolicy) requestNext() {
 // onRowsAcked records that the rows in packets lo to hi have arrived. It takes a range of an ack
 // chunk, because a packet that carries only a row is not in flight and never reaches onPacketAcked.
 func (l *link) onRowsAcked(lo, hi uint64) {
-	l.row.acked = max(l.row.acked, l.rowAcks.acked(lo, hi))
+	l.row.acked = max(l.row.acked, l.rowAcks.covered(lo, hi))
 	l.rowsOut.acked(lo, hi)
 }
 
-// acked handles an ack for packets lo to hi. If that range includes the packet that carried the
-// last row sent without an ack request, acked cancels that row's retransmission and returns
+// covered handles an ack for packets lo to hi. If that range includes the packet that carried the
+// last row sent without an ack request, covered cancels that row's retransmission and returns
 // its version counter (link.row.seq). Otherwise it returns 0.
-func (r *rowAckPolicy) acked(lo, hi uint64) uint64 {
+func (r *rowAckPolicy) covered(lo, hi uint64) uint64 {
 	if r.deadline == farFuture || r.packet < lo || r.packet > hi {
 		return 0
 	}

@@ -198,74 +198,12 @@ func TestStateUpdatesAreAckedTogetherWithFrames(t *testing.T) {
 	}
 }
 
-// respond makes a answer a frame of b with a row, which is dropped if lose is set. It returns the time of that row.
-func respond(s *sim, a, b *simNode, lose bool) int64 {
-	b.send(fabric.LaneControl, 100, 0)
-	b.step()
-	s.run(s.now + ms)
-
-	a.out.dead = lose
+func TestOverdueRowIsAcknowledgedAtOnce(t *testing.T) {
+	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
+	publishRows(s, a, 3)
 	promptRow(a)
-	sent := s.now
-	s.run(sent + ms)
-	a.out.dead = false
-	return sent
-}
-
-// busyPair returns links on which a has just answered frames with the given pauses.
-func busyPair(t *testing.T, delay time.Duration, pause int64) (s *sim, a, b *simNode) {
-	s, a, b = upPair(t, simFaults{delay: delay}, nil)
-	for range 2*rowAckEvery + 3 {
-		respond(s, a, b, false)
-		s.run(s.now + pause)
-	}
-	return s, a, b
-}
-
-func TestNothingFollowsTheLastResponseOfAnExchange(t *testing.T) {
-	s, a, b := busyPair(t, 100*time.Microsecond, 10*ms)
-	for a.l.rowAcks.deadline == farFuture {
-		respond(s, a, b, false) // The last row has requested an ack.
-	}
-
-	before := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
-	s.run(s.now + 100*ms)
-	if n := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent - before; n != 0 || b.rowSeen != a.rows {
-		t.Errorf("%d datagrams followed the response, and the peer has row %d of %d", n, b.rowSeen, a.rows)
-	}
-}
-
-// The peer's probe takes the place of the row's timer. Whatever follows a lost response, and on any path, it must
-// arrive as soon as with that timer.
-func TestLostResponseIsRecoveredInTime(t *testing.T) {
-	for name, disturb := range map[string]func(a, b *simNode){
-		"nothing":       func(_, _ *simNode) {},
-		"another frame": func(_, b *simNode) { b.send(fabric.LaneControl, 100, 0); b.step() },
-		"an ack of a row": func(a, b *simNode) {
-			b.l.rowAcks.sentAt, b.l.rowAcks.sinceRequest = b.s.now, 0 // The row requests no ack.
-			promptRow(b)
-			a.s.run(a.s.now + ms)
-			a.send(fabric.LaneControl, 100, 0)
-			a.step()
-		},
-	} {
-		// Rare rows on a long path wait for slowRowAckTimeout.
-		for delay, pause := range map[time.Duration]int64{
-			100 * time.Microsecond: 10 * ms, 200 * time.Microsecond: 80 * ms, 400 * time.Microsecond: 10 * ms, 20 * time.Millisecond: 10 * ms,
-		} {
-			for after := ms; after < 25*ms; after += 2 * ms {
-				s, a, b := busyPair(t, delay, pause)
-				lost := respond(s, a, b, true)
-				s.run(lost + after)
-				disturb(a, b)
-
-				// A row that has requested an ack waits for the probe timeout.
-				s.run(lost + max(int64(maxCoveringPTO), a.l.rtt.pto()) + int64(delay) + ms)
-				if b.rowSeen != a.rows {
-					t.Errorf("delay %v, %s after %v: the response has not arrived", delay, name, time.Duration(after))
-				}
-			}
-		}
+	if s.run(s.now + int64(rowAckTimeout) + 3*ms); a.l.row.acked != a.l.row.seq {
+		t.Error("the row is not acknowledged one round trip after its retransmission")
 	}
 }
 
