@@ -25,7 +25,7 @@ type scope []group
 var everything = scope{
 	{
 		// These tables share their results with the README's.
-		name:  "summary",
+		name: "summary",
 		steps: []string{
 			"latency", "failover", "failover-distant", "failover-tuned", "cost", "cost-split", "cost-tuned", "quiet-tuned",
 		},

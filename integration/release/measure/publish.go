@@ -37,7 +37,7 @@ var templateFiles embed.FS
 var functions = template.FuncMap{
 	"whole":           whole,
 	"tenths":          func(x float64) string { return fmt.Sprintf("%.1f", x) },
-	"hundredths": func(x float64) string { return fmt.Sprintf("%.2f", x) },
+	"hundredths":      func(x float64) string { return fmt.Sprintf("%.2f", x) },
 	"lightRows":       clusterbench.LightRows,
 	"costRows":        clusterbench.BusyRows,
 	"kubernetesLimit": func() float64 { return clusterbench.MaxKubernetesIdleCost },

@@ -1,10 +1,10 @@
 package engine
 
 import (
-	"time"
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
