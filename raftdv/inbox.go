@@ -40,6 +40,8 @@ type input struct {
 	m    *raftpb.Message
 	call *transport.Call
 	f    func()
+	// overtakes lets f run before earlier messages of peers, as a proposal of this member may.
+	overtakes bool
 
 	urgency urgency // set by the inbox
 }
@@ -101,10 +103,15 @@ func (q *inbox) add(ctx context.Context, in input, u urgency) error {
 }
 
 // post queues f whether or not there is room, so raft's own goroutine may call it. The caller must bound its calls.
-func (q *inbox) post(f func()) {
+func (q *inbox) post(f func()) { q.postInput(input{f: f}) }
+
+// postOvertaking is like post for a function that does not depend on the peers' messages.
+func (q *inbox) postOvertaking(f func()) { q.postInput(input{f: f, overtakes: true}) }
+
+func (q *inbox) postInput(in input) {
 	if !chans.IsClosed(q.stopped) {
 		q.mu.Lock()
-		q.addAndUnlock(input{f: f}, atOnce)
+		q.addAndUnlock(in, atOnce)
 	}
 }
 
@@ -159,7 +166,10 @@ func (q *inbox) listen(u urgency) <-chan struct{} {
 func (q *inbox) take(spare []input) []input {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	return q.takeLocked(spare)
+}
 
+func (q *inbox) takeLocked(spare []input) []input {
 	inputs := q.inputs
 	q.inputs = spare
 	clear(q.used[:])
@@ -169,26 +179,27 @@ func (q *inbox) take(spare []input) []input {
 	return inputs
 }
 
-// takeCalls moves the proposals of this member to dst, and leaves the peers' messages. It takes nothing if any other
-// input is waiting, because that may depend on the order.
-func (q *inbox) takeCalls(dst []*transport.Call) []*transport.Call {
+// takeUrgent is like take, but leaves the peers' messages, unless they are many or another input must follow them.
+func (q *inbox) takeUrgent(spare []input) []input {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if slices.ContainsFunc(q.inputs, func(in input) bool { return in.f != nil || endsHolding(in.m) }) {
-		return dst
+	overtakes := func(in input) bool { return in.call != nil || in.overtakes }
+	mustFollow := func(in input) bool { return !overtakes(in) && (in.f != nil || endsHolding(in.m)) }
+	if q.used[forReady].reaches(2) || q.used[forAppend].reaches(2) || slices.ContainsFunc(q.inputs, mustFollow) {
+		return q.takeLocked(spare)
 	}
 
 	clear(q.used[:])
 	q.highest = none
 	q.inputs = slices.DeleteFunc(q.inputs, func(in input) bool {
-		if in.call != nil {
-			dst = append(dst, in.call)
+		if overtakes(in) {
+			spare = append(spare, in)
 		} else {
 			q.count(in)
 		}
-		return in.call != nil
+		return overtakes(in)
 	})
 	q.room.Wake()
-	return dst
+	return spare
 }

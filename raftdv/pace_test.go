@@ -194,7 +194,7 @@ func TestFollowerSendsProposalsWhileItsWriteLocksTheStorage(t *testing.T) {
 		armed, released := make(chan struct{}), make(chan struct{})
 		defer close(released)
 
-		c := newCluster(t, Config{})
+		c := newCluster(t, Config{QuorumReads: true})
 		c.wrapStorage = func(m *testMember) raft.Storage {
 			if m.id != 2 {
 				return m.storage
@@ -213,6 +213,7 @@ func TestFollowerSendsProposalsWhileItsWriteLocksTheStorage(t *testing.T) {
 
 		// Each proposal brings an append, which raft could not handle now.
 		for _, value := range numbers(3) {
+			must(t, follower.ReadIndex(t.Context(), []byte(value)))
 			must(t, follower.Propose(t.Context(), []byte(value)))
 			time.Sleep(3 * time.Millisecond)
 			if leader.count(value) != 1 {

@@ -194,7 +194,7 @@ func (s *submitter) Queue(ctx context.Context, c *transport.Call) error {
 	return s.raft.addProposal(ctx, input{call: c}, u)
 }
 
-func (s *submitter) Wake() { s.raft.inbox.post(s.raft.submitCalls) }
+func (s *submitter) Wake() { s.raft.inbox.postOvertaking(s.raft.submitCalls) }
 
 // retryDeadline returns the time at which the retries of a request end.
 func (n *Node) retryDeadline(ctx context.Context) time.Time {

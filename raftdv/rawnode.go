@@ -73,8 +73,10 @@ func newRawNode(c *raft.Config, peers []raft.Peer, bootstrap bool, stopped <-cha
 }
 
 // drain passes the queued inputs to raft, but holds the attempts. Only Node.run may call it.
-func (r *rawNode) drain() {
-	inputs := r.inbox.take(r.spare)
+func (r *rawNode) drain() { r.process(r.inbox.take(r.spare)) }
+
+// process handles inputs that have left the inbox, and keeps their slice for the next ones.
+func (r *rawNode) process(inputs []input) {
 	for _, in := range inputs {
 		if in.call != nil {
 			r.calls = append(r.calls, in.call)
@@ -185,11 +187,7 @@ func (r *rawNode) serveUntil(c <-chan struct{}) bool {
 			return true
 		case <-r.inbox.listen(atOnce):
 			// A peer's message would make raft read the storage, which the program's write may have locked.
-			if r.calls = r.inbox.takeCalls(r.calls); len(r.calls) > 0 {
-				r.submitCalls()
-			} else {
-				r.drain()
-			}
+			r.process(r.inbox.takeUrgent(r.spare))
 		case <-r.inbox.stopped:
 			return false
 		}

@@ -91,7 +91,7 @@ func (n *Node) openReads() {
 
 		// A request to raft can leave only with the next Ready, but a quorum's question need not wait for the program.
 		if n.cfg.QuorumReads && !r.posted.Swap(true) {
-			n.raft.inbox.post(advance)
+			n.raft.inbox.postOvertaking(advance)
 		}
 	})
 	close(r.opened)

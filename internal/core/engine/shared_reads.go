@@ -14,8 +14,8 @@ import (
 const (
 	// MaxSharedReads limits the reads that have been added to a SharedReads and not yet taken.
 	MaxSharedReads = 1 << 16
-	// maxOpenBatches limits the batches that have begun, and so the work of a step. Only an outage, or a member that is
-	// far behind, reaches it.
+	// maxOpenBatches limits the batches that have begun, and so the work of a step. It is reached in an outage, and by
+	// many reads at a member that is behind.
 	maxOpenBatches = 64
 	// minExpiryInterval is the least time between two searches of a batch for reads whose deadline has passed.
 	minExpiryInterval = 10 * time.Millisecond
