@@ -27,13 +27,18 @@ var everything = scope{
 		// These tables share their results with the README's.
 		name: "summary",
 		steps: []string{
-			"latency", "failover", "failover-distant", "failover-tuned", "cost", "cost-split", "cost-tuned", "quiet-tuned",
+			"latency", "failover", "failover-distant", "failover-tuned", "light", "cost", "cost-split", "cost-tuned", "quiet-tuned",
 		},
 		pages: map[string][]string{
 			"README.md":     {"summary"},
-			performancePage: {"machine", "latency", "failover", "tuned", "light", "cost", "split"},
+			performancePage: {"machine", "latency", "failover", "tuned", "cost", "split"},
 		},
 		plots: map[string]string{failoverPlot: "failover.svg.tmpl"},
+	},
+	{
+		name:  "light",
+		steps: []string{"light"},
+		pages: map[string][]string{performancePage: {"light"}},
 	},
 	{
 		name:  "kubernetes",

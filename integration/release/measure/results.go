@@ -133,9 +133,9 @@ func (c comparison) Sync() (string, error) {
 // Missed reports whether the benchmark would have failed with --assert.
 func (c comparison) Missed() bool { return clusterbench.Check(c.Result) != nil }
 
-// RelativeCost returns a metric of etcd-dv in a row of the step cost, as a multiple of stock etcd's.
-func (r results) RelativeCost(row, metric string) (float64, error) {
-	c, err := r.Find("cost", row)
+// RelativeCost returns a metric of etcd-dv in a row of a step, as a multiple of stock etcd's.
+func (r results) RelativeCost(step, row, metric string) (float64, error) {
+	c, err := r.Find(step, row)
 	if err != nil {
 		return 0, err
 	}

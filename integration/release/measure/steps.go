@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
@@ -50,7 +51,8 @@ var steps = []step{
 		args:     "bench failover --peer-tls --members=3 --trials=5 --fault=kill,stop",
 		baseline: tunedTimers,
 	},
-	{name: "cost", args: "bench cost"},
+	{name: "light", args: costOf(clusterbench.LightRows())},
+	{name: "cost", args: costOf(clusterbench.BusyRows())},
 	{name: "cost-split", args: "bench cost --rows=puts,txns,reads --split-baseline --pairs=4"},
 	{name: "cost-tuned", args: "bench cost --rows=idle,puts-100k --pairs=2 --turns=3", baseline: tunedTimers},
 	{name: "quiet-tuned", args: "bench quiet --peer-tls --throttle=20 --duration=30s", baseline: tunedTimers},
@@ -105,6 +107,15 @@ var steps = []step{
 		args: "storm integration/storm/scenarios/placement.yaml",
 		plot: []string{"--metric=latency", "--over=far", "--title=Writes after a distant member was elected"},
 	},
+}
+
+// costOf returns the arguments that measure the given rows.
+func costOf(rows []clusterbench.CostRow) string {
+	var names []string
+	for _, row := range rows {
+		names = append(names, row.Name)
+	}
+	return "bench cost --rows=" + strings.Join(names, ",")
 }
 
 func (s step) simulated() bool { return strings.HasPrefix(s.args, "storm ") }
