@@ -34,7 +34,7 @@ func TestRandomLossIsMeasured(t *testing.T) {
 	}{
 		{"rows", sendRows, time.Minute, 0.15},
 		{"frames", sendSmallFrames, 15 * time.Second, 0.15},
-		{"rows with heavy loss", sendRows, 3 * time.Minute, 0.6},
+		{"rows with heavy loss", sendRows, 30 * time.Minute, 0.6}, // Outages make shorter samples vary.
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s, a, b := upPair(t, simFaults{delay: time.Millisecond, mtu: 1472}, nil)

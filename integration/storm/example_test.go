@@ -18,6 +18,12 @@ import (
 // expectations to hold.
 func runShipped(t *testing.T, name string, where map[string]string) (sum *Summary, dir string) {
 	t.Helper()
+	return runShippedSeeds(t, name, where, 1)
+}
+
+// runShippedSeeds is like runShipped, but runs the given number of seeds in a short test.
+func runShippedSeeds(t *testing.T, name string, where map[string]string, seeds uint64) (sum *Summary, dir string) {
+	t.Helper()
 	text, err := os.ReadFile("scenarios/" + name + ".yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +35,7 @@ func runShipped(t *testing.T, name string, where map[string]string) (sum *Summar
 		t.Fatal(err)
 	}
 
-	sum = summarize(t, s, dir, Selection{Where: where, Seeds: sweep.Size(1, s.Seeds)}, s.Simulate)
+	sum = summarize(t, s, dir, Selection{Where: where, Seeds: sweep.Size(seeds, s.Seeds)}, s.Simulate)
 	if !sum.Holds() || !sum.Sound() {
 		sum.Write(t.Output())
 		t.FailNow()
@@ -70,7 +76,7 @@ func TestReportDrawsTheStormInTheWordsOfTheLog(t *testing.T) {
 
 func TestLinkModelsDifferInLatencyWithOrderedDelivery(t *testing.T) {
 	sample := map[string]string{"transport": "dv", "members": "3"}
-	sum, _ := runShipped(t, "fabrics", sweep.Size(sample, nil))
+	sum, _ := runShippedSeeds(t, "fabrics", sweep.Size(sample, nil), 3)
 
 	byLink := map[string]float64{}
 	seen := map[float64]*Cell{}
